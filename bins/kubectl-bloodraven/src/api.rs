@@ -2,7 +2,8 @@
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::Timestamp;
+use bloodraven_types::latest::Group;
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::Event as KubeEvent;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
@@ -113,7 +114,7 @@ impl Server {
     pub(crate) async fn group(&self, name: &str) -> anyhow::Result<Group> {
         let stored = self.get_raw_group(name).await?;
         match stored {
-            Some(stored) => Ok(bloodraven_crd::read(stored)?),
+            Some(stored) => Ok(bloodraven_crd::latest::read(stored)?),
             None => Err(anyhow!(self.missing_group_message(name).await)),
         }
     }
@@ -172,7 +173,7 @@ impl Server {
                 }
                 Err(_) => return None,
             };
-            Some(object.read().context("reading the group").map(Some))
+            Some(object.read_latest().context("reading the group").map(Some))
         })
     }
 
@@ -253,7 +254,7 @@ pub(crate) fn parse_snapshot(stored: Value) -> anyhow::Result<GroupSnapshot> {
         .unwrap_or_default()
         .to_owned();
     // The error's own message includes its source.
-    let group = bloodraven_crd::read(stored).map_err(|error| anyhow!("reading group {name}: {error}"))?;
+    let group = bloodraven_crd::latest::read(stored).map_err(|error| anyhow!("reading group {name}: {error}"))?;
     Ok(GroupSnapshot {
         group,
         created,

@@ -12,7 +12,7 @@ use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
 use self::values::{parse_config_duration, parse_time};
 pub(crate) use self::values::{parse_duration, parse_group, parse_namespace};
-use crate::servers::args::{Access, Doctor, Prepare};
+use crate::servers::args::{Access, Doctor, Prepare, Sql};
 
 /// Inspect and operate MySQL failover groups.
 #[derive(Debug, Parser)]
@@ -76,6 +76,9 @@ pub(crate) enum Verb {
     /// Acknowledge the automation hold after you have repaired the sites manually.
     AckPlannedFailoverHold(AckHold),
     /// Choose the site to promote when an emergency failover is waiting because every choice risks data loss.
+    ///
+    /// If every candidate is lost, it also promotes a DisasterRecovery site: it makes the site a candidate, sets the durability to
+    /// Async if too few sites could acknowledge commits, and waits until the site accepts writes.
     ///
     /// Without --accept-loss, only prints the data that would be lost. Exit codes: 0 chosen, 1 loss not accepted or no
     /// choice needed, 64 usage error, 69 API server unreachable or request refused.
@@ -152,6 +155,12 @@ pub(crate) enum Verb {
     /// Errant transactions need an account with REPLICATION SLAVE. Saved ones need access to pods/exec, and an account only for
     /// the names of the columns. Exit codes: 0 printed, 1 there are none, 64 usage error, 69 they cannot be read.
     Errant(Errant),
+    /// Apply SQL files on the primary, and start again if the primary changes meanwhile.
+    ///
+    /// The statements must be repeatable. No statement, result or server message is printed, because they may contain
+    /// passwords. Exit codes: 0 applied, 1 login refused, 2 a statement failed, 6 timed out, 64 usage error, 69 API server
+    /// unreachable or request refused.
+    Sql(Sql),
     /// Take a site out of service for good, so that it can be removed from the group.
     ///
     /// This cannot be undone, and deletes no data. Exit codes: 0 retired, 1 refused, 64 usage error, 69 timed out, API server
@@ -356,6 +365,9 @@ pub(crate) struct Choose {
     /// Accept the data loss that the command prints without this flag.
     #[arg(long)]
     pub(crate) accept_loss: bool,
+    /// Confirm that the unreachable candidates are stopped. If they are only cut off, two sites will accept writes.
+    #[arg(long)]
+    pub(crate) confirm_stopped: bool,
 }
 
 /// `pause`, `resume` and `accept-data`.
@@ -554,4 +566,7 @@ pub(crate) struct Stability {
     /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
+    /// Also fail unless the group would fail over promptly if its primary died now.
+    #[arg(long)]
+    pub(crate) strict: bool,
 }

@@ -1,11 +1,15 @@
-//! `choose`: selects the site to promote when an emergency failover is waiting because every choice risks data loss.
+//! `choose`: selects the site to promote when an emergency failover is waiting because every choice risks data loss, or when
+//! no candidate is left.
+
+pub(crate) mod last_site;
 
 use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
+use bloodraven_types::{EmergencyFailover, RunId, SiteName};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Choose;
@@ -25,8 +29,12 @@ pub(crate) struct Choice {
 
 impl Choice {
     pub(crate) fn annotation_value(&self, site: &SiteName) -> String {
-        format!("{}:site={site}", self.run_id)
+        choice_value(self.run_id, site)
     }
+}
+
+fn choice_value(run_id: RunId, site: &SiteName) -> String {
+    format!("{run_id}:site={site}")
 }
 
 /// Runs `choose`. Writes the annotation only if `--accept-loss` is given.
@@ -34,6 +42,12 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
     let site = SiteName::new(&options.site);
     for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
+        let is_recovery_site = group
+            .site(&site)
+            .is_some_and(|site| site.role == SiteRole::DisasterRecovery);
+        if is_recovery_site || options.confirm_stopped || last_site::awaits_confirmation(&group, &site) {
+            return Box::pin(last_site::run(server, options, group)).await;
+        }
         let name = &group.key.name;
         let choice = match validate_choice(&group, &site) {
             Ok(choice) => choice,

@@ -10,7 +10,8 @@
 
 use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{ConfigDuration, Group, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, SiteName};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::{Claim, Kind, Release};

@@ -2,8 +2,9 @@
 
 use bloodraven_crd::HoldRequest;
 use bloodraven_failover::ownership::claimant::{self, Claimant};
+use bloodraven_types::ConfigDuration;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{ConfigDuration, Group};
+use bloodraven_types::latest::Group;
 use clap::Parser;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
@@ -32,10 +33,7 @@ fn acquire_claim(group: &Group, options: &Claim) -> (Group, bool) {
         ttl: options.ttl.map(ConfigDuration::new),
     };
     let taken = claimant::take(group, &claimant, now()).unwrap();
-    let group = Group {
-        status: taken.status,
-        ..group.clone()
-    };
+    let group = group.with_status(taken.status);
     (group, taken.renewed)
 }
 

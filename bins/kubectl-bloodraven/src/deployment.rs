@@ -13,8 +13,10 @@ use bloodraven_failover::ownership::hold::{
     REVOKED_PREFIX, Unstable, check_stability, describe_revocation, is_revoked, owner_of,
 };
 use bloodraven_types::enums::UnstableReason;
+use bloodraven_types::group::FAILOVER_READY_CONDITION;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::{ConfigDuration, Group, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 
@@ -119,12 +121,15 @@ pub(crate) async fn revoke(server: &Server, options: &RevokeHold) -> anyhow::Res
 pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     let holds = server.holds(&group).await?;
-    let report = StabilityReport::new(
+    let mut report = StabilityReport::new(
         &group,
         &Leases::read(server).await.liveness(&group),
         &holds,
         clock::now(),
     );
+    if options.strict {
+        report.require_failover_readiness();
+    }
     let code = if report.unstable.is_some() {
         exit::NOT_STARTED
     } else {
@@ -283,7 +288,8 @@ pub(crate) struct StabilityReport<'a> {
     group: &'a Group,
     holds: &'a [DeploymentHold],
     verdict: Verdict,
-    unstable: Option<Unstable>,
+    /// The reason and its description.
+    unstable: Option<(&'static str, String)>,
 }
 
 impl<'a> StabilityReport<'a> {
@@ -295,12 +301,29 @@ impl<'a> StabilityReport<'a> {
             detail: verdict.health.detail.clone(),
         });
         let unstable = check_stability(group, now).err().or(critical);
+        let unstable = unstable.map(|unstable| (unstable.reason.as_str(), unstable.detail));
         Self {
             group,
             holds,
             verdict,
             unstable,
         }
+    }
+
+    /// Makes the group count as unstable unless it is known to survive the loss of its primary.
+    pub(crate) fn require_failover_readiness(&mut self) {
+        let evaluated = self
+            .group
+            .condition(FAILOVER_READY_CONDITION)
+            .and_then(|condition| condition.observed_generation);
+        let obstacle = if self.verdict.failover.level != Level::Healthy {
+            self.verdict.failover.detail.clone()
+        } else if evaluated.is_some_and(|generation| generation != self.group.generation) {
+            "the controllers have not evaluated the current spec yet".to_owned()
+        } else {
+            return;
+        };
+        self.unstable.get_or_insert(("FailoverNotReady", obstacle));
     }
 
     pub(crate) fn text(&self) -> String {
@@ -310,7 +333,7 @@ impl<'a> StabilityReport<'a> {
                 "{} is stable (topology generation {})\n",
                 group.key, group.status.topology_generation
             ),
-            Some(unstable) => format!("{} is unstable ({}): {}\n", group.key, unstable.reason, unstable.detail),
+            Some((reason, detail)) => format!("{} is unstable ({reason}): {detail}\n", group.key),
         };
         text.push_str(&fields(
             0,
@@ -346,9 +369,9 @@ impl<'a> StabilityReport<'a> {
             "holds": holds.collect::<Vec<_>>(),
             "verdict": self.verdict,
         });
-        if let (Some(fields), Some(unstable)) = (value.as_object_mut(), &self.unstable) {
-            fields.insert("unstableReason".to_owned(), json!(unstable.reason));
-            fields.insert("message".to_owned(), json!(unstable.detail));
+        if let (Some(fields), Some((reason, detail))) = (value.as_object_mut(), &self.unstable) {
+            fields.insert("unstableReason".to_owned(), json!(reason));
+            fields.insert("message".to_owned(), json!(detail));
         }
         value
     }

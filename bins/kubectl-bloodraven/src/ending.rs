@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use bloodraven_types::TerminalMarker;
 use bloodraven_types::enums::{Outcome, Reason, Warning};
-use bloodraven_types::{Group, TerminalMarker};
+use bloodraven_types::latest::Group;
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,9 @@ use anyhow::{Context as _, anyhow};
 use bloodraven_failover::fitness;
 use bloodraven_mysql::binlog::{PrintError, Printer};
 use bloodraven_ports::contain_panic;
+use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::latest::Group;
 
 use crate::api::Server;
 use crate::args::Errant;

@@ -1,7 +1,8 @@
 //! Groups for tests, as an API server would send them.
 
+use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::latest::Group;
 use serde_json::{Value, json};
 
 use crate::render::GroupSnapshot;
@@ -224,7 +225,7 @@ impl Fixture {
 
     /// The group.
     pub(crate) fn group(&self) -> Group {
-        bloodraven_crd::read(self.value()).unwrap()
+        bloodraven_crd::latest::read(self.value()).unwrap()
     }
 
     /// The group, parsed for rendering.

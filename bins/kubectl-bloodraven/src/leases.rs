@@ -3,9 +3,9 @@
 use anyhow::{Context, anyhow};
 use bloodraven_crd::{GROUP_LABEL, HOLD_KIND, HOLD_KIND_LABEL, read_hold};
 use bloodraven_failover::ownership::hold::{HoldWatch, is_revoked};
-use bloodraven_types::Group;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::hold::{DeploymentHold, StandingHold};
+use bloodraven_types::latest::Group;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
@@ -29,18 +29,22 @@ impl Server {
     /// Writes the claim, provided that the object has not changed since it was read. Patches only the claim, because a
     /// newer release may store status fields that this one does not know.
     pub(crate) async fn write_claim(&self, group: &Group, claim: &ClaimStatus) -> anyhow::Result<WriteOutcome> {
-        let patch = json!({
-            "metadata": { "resourceVersion": group.resource_version },
-            "status": { "claim": {
-                "epoch": claim.epoch,
-                "kind": claim.kind,
-                "holder": claim.holder,
-                "since": claim.since,
-                "site": claim.site,
-                "ttl": claim.ttl,
-                "renewals": (claim.renewals > 0).then_some(claim.renewals),
-            }},
-        });
+        let status = json!({ "claim": {
+            "epoch": claim.epoch,
+            "kind": claim.kind,
+            "holder": claim.holder,
+            "since": claim.since,
+            "site": claim.site,
+            "ttl": claim.ttl,
+            "renewals": (claim.renewals > 0).then_some(claim.renewals),
+        }});
+        let written = self.patch_status(group, status).await;
+        written.with_context(|| format!("writing the claim of {}", group.key))
+    }
+
+    /// Changes fields of the status, unless the group has changed since it was read.
+    pub(crate) async fn patch_status(&self, group: &Group, status: serde_json::Value) -> anyhow::Result<WriteOutcome> {
+        let patch = json!({ "metadata": { "resourceVersion": group.resource_version }, "status": status });
         let params = PatchParams {
             field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PatchParams::default()
@@ -52,7 +56,7 @@ impl Server {
         match answer {
             Ok(_) => Ok(WriteOutcome::Done),
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(WriteOutcome::Conflict),
-            Err(error) => Err(anyhow!(error).context(format!("writing the claim of {}", group.key))),
+            Err(error) => Err(anyhow!(error)),
         }
     }
 

@@ -46,6 +46,7 @@ mod runs;
 mod schedule;
 mod servers;
 mod site_work;
+mod sql;
 mod status;
 mod ui;
 mod verdict;
@@ -172,6 +173,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Backup(options) => backup::backup(server, options).await,
         Verb::Restore(options) => backup::restore(server, &arguments.cluster, options).await,
         Verb::Errant(options) => errant::run(server, options).await,
+        Verb::Sql(options) => sql::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,
         Verb::Doctor(options) => doctor::run(server, options).await,
     }

@@ -8,6 +8,8 @@ use std::fmt;
 use std::time::Duration;
 
 use bloodraven_archive::running_operation;
+use bloodraven_failover::archiver;
+use bloodraven_failover::binary_logs::problems::AT_RISK;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::restore::is_replacing_data;
@@ -20,7 +22,8 @@ use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::group::{
     CACHE_READY_CONDITION, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, READY_CONDITION, SiteStatus,
 };
-use bloodraven_types::{Group, Phase, SiteState, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Phase, SiteState, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::overdue::describe_overdue_phase;
@@ -113,6 +116,9 @@ pub(crate) fn verdict(group: &Group, liveness: &Liveness, now: Timestamp) -> Ver
             }
         }
         (_, None) => {}
+    }
+    if let Some(outage) = archiver::outage(group, now).filter(|_| health.level == Level::Healthy) {
+        health = Level::Warning.explained("Not backed up", format!("{}; {}", outage.problem, outage.fix));
     }
     Verdict { health, failover }
 }
@@ -238,7 +244,7 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
 
 /// The problems that the conditions leave out, such as those of a read replica.
 fn describe_site_problem<'a>(site: &'a SiteStatus, primary: &str) -> Option<&'a str> {
-    let stall = [code::APPLIER_STALLED, code::RECEIVER_STALLED]
+    let stall = [AT_RISK, code::APPLIER_STALLED, code::RECEIVER_STALLED]
         .iter()
         .find_map(|code| fitness::find_problem(&site.problems, code));
     let problem = site.sidecar_problem.as_ref().or(site.semi_sync_problem.as_ref());

@@ -1,7 +1,8 @@
 //! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
 
+use bloodraven_failover::binary_logs;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
-use bloodraven_types::sql::{KILL_ROLE, quoted};
+use bloodraven_types::sql::{GTID_TAG_PRIVILEGE, KILL_ROLE, PURGE_PRIVILEGES, quoted};
 use bloodraven_types::{SiteName, SiteState};
 
 use crate::facts::{Account, Server};
@@ -23,7 +24,7 @@ const LIST_TABLES_PRIVILEGE: &str = "SHOW VIEW";
 
 impl Role {
     /// The privileges that this role needs on the server.
-    fn required_grants(self, server: &Server, has_admin_port: bool) -> Vec<Grant> {
+    fn required_grants(self, view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Grant> {
         let known = |name: &&str| server.privileges.contains(*name);
         match self {
             Self::Controllers => {
@@ -43,6 +44,7 @@ impl Role {
                     LIST_TABLES_PRIVILEGE,
                 ];
                 all.extend(DEFINER_PRIVILEGES.into_iter().find(known));
+                all.extend(Some(GTID_TAG_PRIVILEGE).filter(known));
                 vec![("*", all), ("performance_schema", vec!["SELECT"])]
             }
             Self::Replication => {
@@ -54,9 +56,22 @@ impl Role {
             }
             Self::Sidecar => {
                 let mut all = vec!["SYSTEM_VARIABLES_ADMIN", "CONNECTION_ADMIN"];
-                all.extend(has_admin_port.then_some("SERVICE_CONNECTION_ADMIN"));
-                vec![("*", all), ("bloodraven", vec!["SELECT", "INSERT", "UPDATE"])]
+                all.extend(has_admin_port(view, site).then_some("SERVICE_CONNECTION_ADMIN"));
+                let mut grants = vec![("*", all), ("bloodraven", vec!["SELECT", "INSERT", "UPDATE"])];
+                if binary_logs::is_enabled(view.survey.group) {
+                    grants.extend([("*", PURGE_PRIVILEGES.to_vec()), ("performance_schema", vec!["SELECT"])]);
+                }
+                grants
             }
+        }
+    }
+
+    /// What an administrator's session could block unless this role can kill it. `None` if the role kills no such session.
+    fn blockable_work(self, view: &View<'_>) -> Option<&'static str> {
+        match self {
+            Self::Controllers => Some("a failover"),
+            Self::Sidecar => binary_logs::is_enabled(view.survey.group).then_some("the purge of binary logs"),
+            Self::Replication => None,
         }
     }
 }
@@ -87,11 +102,10 @@ impl AccountSpec {
 
 /// Finds the missing and misconfigured accounts on a server.
 pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
-    let wanted = view
-        .survey
-        .accounts
-        .iter()
-        .filter(|login| login.role != Role::Sidecar || view.has_lease());
+    let wanted =
+        view.survey.accounts.iter().filter(|login| {
+            login.role != Role::Sidecar || view.has_lease() || binary_logs::is_enabled(view.survey.group)
+        });
     wanted
         .flat_map(|login| {
             let is_usable = |account: &Account| login.is_served_by(account, server);
@@ -213,7 +227,7 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Ac
     if !login.has_password {
         return missing_password_need(view, finding, login.role);
     }
-    let grants = login.role.required_grants(server, has_admin_port(view, site));
+    let grants = login.role.required_grants(view, site, server);
     let statements = accounts.iter().flat_map(|account| {
         let create = Sql::new(format!(
             "CREATE USER IF NOT EXISTS {account} IDENTIFIED WITH caching_sha2_password BY "
@@ -224,7 +238,7 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Ac
             .iter()
             .map(move |(schema, privileges)| grant_statement(schema, privileges, account));
         let mark = (login.role == Role::Controllers).then(|| mark::statement(account, &view.survey.group.key));
-        let role = (login.role == Role::Controllers).then(|| kill_role_statements(account));
+        let role = login.role.blockable_work(view).map(|_| kill_role_statements(account));
         std::iter::once(create)
             .chain(mark)
             .chain(grants)
@@ -293,7 +307,7 @@ fn account_problems(
     };
     let alter = |what: &str| vec![Sql::new(format!("ALTER USER {shown} {what}"))];
     let mut found = Vec::new();
-    for (schema, privileges) in login.role.required_grants(server, has_admin_port(view, site)) {
+    for (schema, privileges) in login.role.required_grants(view, site, server) {
         let has = |privilege: &&str| {
             ["*", schema]
                 .iter()
@@ -311,12 +325,14 @@ fn account_problems(
                 login.role.as_str(),
                 lacks.join(", ")
             );
-            let finding = if lacks == [LIST_TABLES_PRIVILEGE] {
-                Finding::note(format!(
+            let finding = match lacks.as_slice() {
+                [LIST_TABLES_PRIVILEGE] | [LIST_TABLES_PRIVILEGE, GTID_TAG_PRIVILEGE] => Finding::note(format!(
                     "{detail}, so a reclone may not find every table that it would leave empty"
-                ))
-            } else {
-                Finding::error(detail)
+                )),
+                [GTID_TAG_PRIVILEGE] => {
+                    Finding::note(format!("{detail}, so a reclone cannot discard GTIDs that have a tag"))
+                }
+                _ => Finding::error(detail),
             };
             found.push(change(finding, vec![grant_statement(schema, &lacks, &shown)]));
         }
@@ -341,8 +357,8 @@ fn account_problems(
             vec![mark::statement(&shown, &view.survey.group.key)],
         ));
     }
-    if login.role == Role::Controllers && !account.has_kill_role {
-        let detail = format!("{shown} lacks the role {KILL_ROLE}, so a backup that runs as root can block a failover");
+    if let Some(work) = login.role.blockable_work(view).filter(|_| !account.has_kill_role) {
+        let detail = format!("{shown} lacks the role {KILL_ROLE}, so a backup that runs as root can block {work}");
         found.push(change(Finding::warning(detail), kill_role_statements(&shown)));
     }
     if account.locked {

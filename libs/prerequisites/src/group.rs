@@ -7,9 +7,10 @@ use std::time::Duration;
 use bloodraven_types::enums::{Check, ConvergenceReason, Severity as Weight, SiteRole};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{HELD_CONDITION, SiteSpec, SiteStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+use bloodraven_types::{SiteName, SiteState, Timestamp};
 
 use crate::external_dns::{ExternalDns, check_sources};
 use crate::facts::Server;
@@ -93,6 +94,7 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
         found.extend(check_site(group, status, now));
     }
     found.extend(check_fitness(group, objects));
+    found.extend(crate::backups::check_backups(group, now));
     found.extend(check_pods(group, objects));
     found.extend(crate::caches::check_caches(group, objects));
     found.extend(check_tolerations(group, &objects.tolerations));

@@ -9,6 +9,7 @@
 //! `prepare` could fix. This crate does no I/O and holds no passwords: statements contain placeholders for them.
 
 mod accounts;
+mod backups;
 mod caches;
 mod channel;
 mod external_dns;

@@ -14,7 +14,10 @@ Examples:
   kubectl bloodraven backup orders
 
   # Prove that the latest state can be restored
-  kubectl bloodraven backup orders --verify";
+  kubectl bloodraven backup orders --verify
+
+  # Confirm that backups were disabled on purpose
+  kubectl bloodraven backup orders --forget";
 
 const RESTORE_EXAMPLES: &str = r#"Examples:
   # Find a DROP TABLE that ran at about 14:05
@@ -42,6 +45,10 @@ pub(crate) struct Backup {
     /// Cancel the running backup or, with --verify, the running verification.
     #[arg(long, conflicts_with = "no_wait")]
     pub(crate) cancel: bool,
+    /// Confirm that the archiver was removed on purpose, which resolves its alert. Removes status.backup, and nothing
+    /// from the bucket.
+    #[arg(long, conflicts_with_all = ["verify", "no_wait", "cancel", "output"])]
+    pub(crate) forget: bool,
     /// Output format of the result. With json and yaml, progress goes to stderr.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,

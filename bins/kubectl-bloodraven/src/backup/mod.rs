@@ -5,8 +5,9 @@
 //! restore ─► dry run ─► print ─► confirm ─► annotate ─► accepted, or withdrawn ─► follow
 //! ```
 //!
-//! Both poll the group, so they need only the permissions to get and patch it.
+//! Both poll the group, so they need only the permissions to get and patch it. `backup --forget` patches its status.
 
+mod forget;
 mod restore;
 mod session;
 
@@ -24,6 +25,9 @@ use crate::{clock, exit};
 
 /// Takes, verifies or cancels a backup.
 pub(crate) async fn backup(server: &Server, options: &Backup) -> Result<u8> {
+    if options.forget {
+        return forget::forget(server, &options.group).await;
+    }
     let kind = if options.verify {
         OperationKind::Verification
     } else {

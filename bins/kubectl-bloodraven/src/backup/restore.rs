@@ -4,9 +4,9 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result, bail};
 use bloodraven_archive::{Point, check_url, running_operation};
-use bloodraven_types::Group;
 use bloodraven_types::annotation::{RESTORE, RESTORE_DRY_RUN};
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest};
+use bloodraven_types::latest::Group;
 
 use super::session::{POLL_INTERVAL, Session, Stop, new_id};
 use crate::api::Server;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use bloodraven_archive::{RequestStep, next_request_step};
-use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
+use bloodraven_types::latest::Group;
 use clap::Parser as _;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -34,7 +34,7 @@ struct State {
 
 impl State {
     fn group(&self) -> Group {
-        bloodraven_crd::read(self.stored.clone()).unwrap()
+        bloodraven_crd::latest::read(self.stored.clone()).unwrap()
     }
 
     fn bump_version(&mut self) {
@@ -50,7 +50,7 @@ impl State {
     }
 
     fn record(&mut self, operation: Operation) {
-        let mut backup = self.group().status.backup.unwrap();
+        let mut backup = self.group().base.status.backup.unwrap();
         backup.record(operation);
         self.stored["status"]["backup"] = json!(backup);
         self.bump_version();
@@ -68,7 +68,10 @@ impl State {
             if patch["metadata"]["resourceVersion"] != self.stored["metadata"]["resourceVersion"] {
                 return error(StatusCode::CONFLICT, "Conflict");
             }
-            self.annotate(&patch["metadata"]["annotations"]);
+            match patch.pointer("/status/backup") {
+                Some(backup) => self.stored["status"]["backup"] = backup.clone(),
+                None => self.annotate(&patch["metadata"]["annotations"]),
+            }
         }
         if self.is_flaky && (method == Method::PATCH || self.requests % 3 == 1) {
             return error(StatusCode::INTERNAL_SERVER_ERROR, "InternalError");
@@ -78,7 +81,10 @@ impl State {
 
     /// A dry run takes 3 s, and every other operation 90 s.
     fn run_archiver(&mut self, elapsed: Duration) {
-        let (time, operations) = (now().after(elapsed), self.group().status.backup.unwrap().operations);
+        let (time, operations) = (
+            now().after(elapsed),
+            self.group().base.status.backup.unwrap().operations,
+        );
         for mut operation in operations.into_iter().filter(Operation::is_running) {
             let seconds = time.since(operation.start_time).as_secs();
             operation.message = format!("{seconds} MiB");
@@ -265,4 +271,19 @@ async fn a_restore_keeps_its_claim() {
             .await,
         1
     );
+}
+
+/// Only the archive of an archiver that has stopped reporting can be forgotten, and doing it twice is no error.
+#[tokio::test(start_paused = true)]
+async fn only_a_lost_archiver_is_forgotten() {
+    for (reported, code) in [
+        (crate::clock::now(), 1),
+        (bloodraven_types::Timestamp::from_unix_seconds(0), 0),
+    ] {
+        let cluster = Cluster::without_archiver(json!({ "archive": { "updateTime": reported } }));
+        for _ in 0..2 {
+            assert_eq!(cluster.run("backup orders --forget").await, code);
+            assert_eq!(cluster.state().group().status.backup.is_none(), code == 0);
+        }
+    }
 }

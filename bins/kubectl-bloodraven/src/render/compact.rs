@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bloodraven_types::group::CACHE_READY_CONDITION;
-use bloodraven_types::{EmergencyFailover, Group, PlannedFailover, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, PlannedFailover, Timestamp};
 
 use super::caches::cache_problem;
 use super::columns::fields;
@@ -13,7 +14,7 @@ use super::list::latest_emergency;
 use super::waterfall::{Waterfall, history};
 use crate::ending::RunResult;
 
-const HISTORY_ROWS: usize = 3;
+pub(super) const HISTORY_ROWS: usize = 3;
 
 /// One row for each section that the compact form leaves out, if it has any content.
 pub(super) fn header_rows(group: &Group) -> impl Iterator<Item = (&'static str, String)> {

@@ -1,14 +1,16 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
 use bloodraven_failover::fitness::{self, code};
+use bloodraven_types::Timestamp;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::{Group, Timestamp};
 
 use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
 use super::emergency::emergency;
 use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
+use super::operations::operations;
 use super::recovery::recovery;
 use super::staleness::describe_stale_status;
 use super::timeline::timeline;
@@ -25,10 +27,11 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
         header.extend(compact::header_rows(group));
         header.extend(backup::summary_rows(group, now));
         return format!(
-            "{}\n{}{}",
+            "{}\n{}{}{}",
             fields(0, header),
             sites(group, columns, now),
-            compact::latest_runs(group, now)
+            compact::latest_runs(group, now),
+            operations(group, compact::HISTORY_ROWS, now)
         );
     }
     let mut text = fields(0, header);
@@ -71,6 +74,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
         ));
     }
     text.push_str(&history(group, usize::MAX, now));
+    text.push_str(&operations(group, usize::MAX, now));
     // Conditions that nothing updates would contradict the verdict, and so would their advice during a restore.
     if describe_stale_status(group, &seen.liveness, now).is_none()
         && !bloodraven_failover::restore::is_replacing_data(group)

@@ -11,6 +11,7 @@ mod explain;
 mod findings;
 pub(crate) mod formatting;
 mod list;
+mod operations;
 mod reasons;
 mod recovery;
 mod report;
@@ -20,7 +21,8 @@ pub(crate) mod staleness;
 mod timeline;
 mod waterfall;
 
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::Timestamp;
+use bloodraven_types::latest::Group;
 
 pub(crate) use caches::cache_problem;
 pub(crate) use detail::detail;
@@ -28,6 +30,7 @@ pub(crate) use dry_run::dry_run;
 pub(crate) use explain::{PastRuns, explain, explanation};
 pub(crate) use findings::findings;
 pub(crate) use list::list;
+pub(crate) use operations::operation_rows;
 pub(crate) use run_history::{message_log, runs};
 pub(crate) use waterfall::waterfalls;
 

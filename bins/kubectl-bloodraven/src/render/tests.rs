@@ -263,3 +263,42 @@ fn a_healthy_group_fits_one_screen() {
     assert!(text.lines().count() < 24, "{text}");
     insta::assert_snapshot!(text);
 }
+
+/// The status of a healthy group lists its latest rewind, automatic clone and restore.
+#[test]
+fn operations_are_in_the_history() {
+    let server = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+    let reclone = serde_json::json!({
+        "site": "ord", "serverUUID": server, "phase": "Succeeded", "donor": "pdx", "automaticRetries": 0,
+        "startTime": "2026-04-20T14:20:00Z", "completionTime": "2026-04-20T14:21:00Z",
+    });
+    let restore = serde_json::json!({
+        "marker": server, "epoch": 1, "startTime": "2026-04-20T14:00:00Z", "completionTime": "2026-04-20T14:05:00Z",
+    });
+    let fixture = Fixture::healthy().status("reclone", reclone).status("restore", restore);
+    let mut seen = fixture.snapshot();
+    let tail = bloodraven_types::rejoin::SavedTail::new(
+        crate::fixture::RUN.parse().unwrap(),
+        format!("{server}:8-9"),
+        "/tails/1".to_owned(),
+    );
+    seen.group.status.sites[1].saved_tail = Some(tail);
+    let output = detail(
+        &seen,
+        Columns {
+            wide: false,
+            namespace: false,
+        },
+        now(),
+    );
+    for (kind, detail) in [
+        ("Rewind", "2 unacknowledged transactions"),
+        ("AutomaticClone", "from pdx"),
+        ("Restore", "Succeeded"),
+    ] {
+        assert!(
+            output.lines().any(|line| line.contains(kind) && line.contains(detail)),
+            "{kind}: {output}"
+        );
+    }
+}

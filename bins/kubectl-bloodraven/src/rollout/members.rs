@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context, anyhow};
+use bloodraven_types::SiteName;
+use bloodraven_types::latest::Group;
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
-use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Preconditions};
@@ -13,6 +14,10 @@ use kube::{Api, Resource, ResourceExt};
 use serde_json::Value;
 
 use crate::api::Server;
+use crate::pods::items;
+
+/// The termination message that the chart's `settings.sh` leaves when it falls back to a server's previous settings.
+pub(super) const SETTINGS_REJECTION: &str = "mysqld did not start with the new settings";
 
 /// What a pod runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +36,8 @@ pub(super) struct Member {
     pub(super) uid: Option<String>,
     pub(super) is_ready: bool,
     pub(super) is_outdated: bool,
+    /// Whether mysqld did not start with the pod's settings. The server may be healthy with its previous ones.
+    pub(super) has_rejected_settings: bool,
 }
 
 impl fmt::Display for Member {
@@ -88,6 +95,7 @@ pub(super) fn find(group: &Group, sets: &[DynamicObject], pods: &[DynamicObject]
                 uid: pod.and_then(ResourceExt::uid),
                 is_ready: pod.is_some_and(is_ready),
                 is_outdated: pod.is_some() && labels.get("controller-revision-hash").map(String::as_str) != revision,
+                has_rejected_settings: pod.is_some_and(has_rejected_settings),
             };
             for site in &group.spec.sites {
                 if is_mysql_pod(group, site, &labels) {
@@ -117,4 +125,10 @@ fn is_ready(pod: &DynamicObject) -> bool {
     let has = |condition: &Value, key, value| condition.get(key).and_then(Value::as_str) == Some(value);
     let mut conditions = conditions.into_iter().flatten();
     conditions.any(|condition| has(condition, "type", "Ready") && has(condition, "status", "True"))
+}
+
+fn has_rejected_settings(pod: &DynamicObject) -> bool {
+    items(&pod.data, "/status/containerStatuses")
+        .filter_map(|container| container.pointer("/lastState/terminated/message")?.as_str())
+        .any(|message| message.trim() == SETTINGS_REJECTION)
 }

@@ -13,7 +13,8 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use bloodraven_failover::ownership::claimant::Claimant;
-use bloodraven_types::{ConfigDuration, Group, SiteName, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, SiteName, SiteState};
 
 use self::members::{Member, Workload};
 use self::plan::{Step, is_left_out, next_step};

@@ -10,9 +10,10 @@ use bloodraven_failover::status::roles::published_primary;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
 
-use super::members::{Member, Workload};
+use super::members::{Member, SETTINGS_REJECTION, Workload};
 use crate::request::no_candidate_message;
 
 /// The next step of a rollout.
@@ -71,6 +72,13 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
     let outdated = || members.iter().copied().filter(|member| member.is_outdated);
 
     let mut current = members.iter().filter(|member| !member.is_outdated);
+    if let Some(Member { pod, .. }) = current.clone().find(|member| member.has_rejected_settings) {
+        return Step::Refuse(format!(
+            "{SETTINGS_REJECTION} in pod {pod}, and falls back to its previous ones. For the error, run: kubectl --namespace {} \
+             logs {pod} --container mysql --previous\nCorrect the settings and upgrade again, or delete the pod to retry them",
+            group.key.namespace
+        ));
+    }
     if let Some(problem) = current.find_map(|member| problem(group, member)) {
         return Step::Wait(problem);
     }

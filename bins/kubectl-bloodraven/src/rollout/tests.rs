@@ -7,12 +7,13 @@ use bloodraven_types::cache::{CacheSiteStatus, DragonflyStatus};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{FailoverRecord, SiteStatus};
 use bloodraven_types::hold::StandingHold;
+use bloodraven_types::latest::Group;
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
-use bloodraven_types::{Group, SiteName, SiteState};
+use bloodraven_types::{SiteName, SiteState};
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
-use super::members::{Member, Workload, find};
+use super::members::{Member, SETTINGS_REJECTION, Workload, find};
 use super::plan::{Step, next_step};
 use crate::fixture::{Fixture, now};
 
@@ -49,6 +50,7 @@ fn member(site: &str, pod: &str, is_outdated: bool) -> Member {
         uid: Some(pod.to_owned()),
         is_ready: true,
         is_outdated,
+        has_rejected_settings: false,
     }
 }
 
@@ -327,4 +329,34 @@ fn the_failover_waits_for_holds_and_the_cooldown() {
     let annotations = &mut cluster.group.annotations;
     annotations.insert(PAUSED_SITES.to_owned(), "pdx".to_owned());
     assert!(matches!(cluster.step(), Step::Refuse(_)));
+}
+
+/// A pod has rejected its settings only if a container ended with the message that the chart's script writes.
+#[test]
+fn rejected_settings_are_read_from_the_termination_message() {
+    let script = include_str!("../../../../k8s/charts/mysql-group/files/settings.sh");
+    assert!(script.contains(&format!("rejection={SETTINGS_REJECTION:?}")));
+    let labels = json!({ NAME_LABEL: "mysql", INSTANCE_LABEL: "orders", SITE_LABEL: "pdx" });
+    for (message, expected) in [(SETTINGS_REJECTION, true), ("", false)] {
+        let mut pod = pod("db-0", "new", &labels);
+        let ended = json!({ "exitCode": 1, "message": format!("{message}\n") });
+        pod.data["status"]["containerStatuses"] = json!([{ "lastState": { "terminated": ended } }]);
+        let members = find(&Fixture::idle().group(), &[stateful_set(1, &labels)], &[pod]);
+        assert_eq!(members[0].has_rejected_settings, expected);
+    }
+}
+
+/// A healthy server that fell back to its previous settings stops the rollout, which resumes once they are corrected.
+#[test]
+fn rejected_settings_stop_the_rollout_until_they_change() {
+    let mut cluster = Cluster::outdated(|pod| ["mysql-iad", "mysql-pdx"].contains(&pod));
+    cluster.member("mysql-ord").has_rejected_settings = true;
+    let step = cluster.step();
+    assert!(
+        matches!(&step, Step::Refuse(reason) if reason.contains("logs mysql-ord")),
+        "{step:?}"
+    );
+    cluster.member("mysql-ord").is_outdated = true;
+    cluster.member("mysql-pdx").is_outdated = false;
+    cluster.assert_restarts("mysql-ord");
 }

@@ -1,4 +1,4 @@
-//! Arguments of `prepare` and `doctor`: MySQL connection options and the group's accounts.
+//! Arguments of `prepare`, `doctor` and `sql`: MySQL connection options and the group's accounts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -69,6 +69,26 @@ pub(crate) struct Doctor {
     /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
+}
+
+/// `sql`.
+#[derive(Debug, Args)]
+#[command(mut_group("login", |login| login.required(true)))]
+pub(crate) struct Sql {
+    /// Name of the group.
+    #[arg(value_parser = parse_group)]
+    pub(crate) group: String,
+    /// A file of SQL statements, or a directory whose files are applied in the order of their names. Repeat for more.
+    #[arg(long, value_name = "PATH", required = true)]
+    pub(crate) file: Vec<PathBuf>,
+    /// Forward a port to the primary's pod even if its address is reachable, for an account such as root@127.0.0.1.
+    #[arg(long, conflicts_with = "address")]
+    pub(crate) port_forward: bool,
+    /// Maximum time to wait for a primary and to apply all statements.
+    #[arg(long, value_parser = parse_duration, default_value = "10m")]
+    pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) access: Access,
 }
 
 /// The administrator's connection to the MySQL servers.

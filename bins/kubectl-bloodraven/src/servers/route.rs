@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::latest::Group;
 use futures::future::try_join_all;
 use tokio::net::TcpStream;
 
@@ -17,6 +18,14 @@ use crate::api::Server;
 
 /// How long to try a site's own address before looking for its pod.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// When to forward a port to a site's pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Forwarding {
+    IfUnreachable,
+    /// For an account that may log in only from the server's own host.
+    Always,
+}
 
 /// The address at which this machine connects to a site's server.
 #[derive(Debug)]
@@ -59,19 +68,35 @@ pub(crate) async fn open_routes(
 ) -> anyhow::Result<BTreeMap<SiteName, Route>> {
     check_addresses(group, access)?;
     let routes = group.spec.sites.iter().map(|site| async move {
-        let mut addresses = access.address.iter().rev();
-        let route = match addresses.find(|(name, _)| name == site.name.as_str()) {
-            Some((_, address)) => parse_address(&site.name, address)?,
-            None if needs_forwarding(site).await => forward_site(server, group, site).await,
-            None => Route::direct(&site.host, site.port),
-        };
+        let route = open_route(server, group, access, site, Forwarding::IfUnreachable).await?;
         anyhow::Ok((site.name.clone(), route))
     });
     Ok(try_join_all(routes).await?.into_iter().collect())
 }
 
-fn check_addresses(group: &Group, access: &Access) -> anyhow::Result<()> {
-    for (named, _) in &access.address {
+/// Chooses the route to one site.
+pub(crate) async fn open_route(
+    server: &Server,
+    group: &Group,
+    access: &Access,
+    site: &SiteSpec,
+    forwarding: Forwarding,
+) -> anyhow::Result<Route> {
+    Ok(
+        match access.address.iter().rfind(|(name, _)| name == site.name.as_str()) {
+            Some((_, address)) => parse_address(&site.name, address)?,
+            None if forwarding == Forwarding::Always || needs_forwarding(site).await => {
+                forward_site(server, group, site).await
+            }
+            None => Route::direct(&site.host, site.port),
+        },
+    )
+}
+
+/// Fails if an `--address` is malformed, names no site, or repeats a server.
+pub(crate) fn check_addresses(group: &Group, access: &Access) -> anyhow::Result<()> {
+    for (named, address) in &access.address {
+        parse_address(&SiteName::new(named), address)?;
         if group.site(&SiteName::new(named)).is_none() {
             let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
             bail!(

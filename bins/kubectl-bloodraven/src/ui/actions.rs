@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::{Group, GroupKey, ObjectUid, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, ObjectUid, SiteName};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -101,7 +102,7 @@ async fn apply(server: &Server, name: &str, request: &ActionRequest) -> anyhow::
             }
             Action::Site { site, verb, subject } => {
                 let change = site_actions::confirmed_change(&group, site, verb, subject)?;
-                (change.write(server, &group).await?, change.report)
+                change.write(server, &group).await?
             }
             Action::Cancel { subject } => {
                 let withdrawal = plan_withdrawal(&group)?;

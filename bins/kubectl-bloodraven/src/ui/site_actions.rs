@@ -3,11 +3,15 @@
 
 use anyhow::{Context as _, ensure};
 use bloodraven_failover::fitness;
-use bloodraven_types::annotation::{EMERGENCY_CHOICE, RECLONE_SITE};
+use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, RECLONE_SITE};
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName, SiteState};
+use bloodraven_types::{SiteName, SiteRole, SiteState};
 use serde::Serialize;
+use serde_json::Value;
 
+use crate::api::{Server, WriteOutcome};
+use crate::choose::last_site;
 use crate::site_work::{self, Change};
 use crate::{choose, reclone};
 
@@ -21,13 +25,30 @@ pub(super) struct Offer {
     /// Identifies the offer, so that a confirmation applies only to what the user has read.
     subject: String,
     #[serde(skip)]
-    change: Change,
+    change: SiteChange,
+}
+
+/// The write that an action makes.
+pub(super) enum SiteChange {
+    Annotation(Change),
+    /// A patch of the spec, and the message for the user.
+    Spec(Value, String),
+}
+
+impl SiteChange {
+    /// Writes the change over exactly this version of the group. Returns the message for the user too.
+    pub(super) async fn write(self, server: &Server, group: &Group) -> anyhow::Result<(WriteOutcome, String)> {
+        Ok(match self {
+            Self::Annotation(change) => (change.write(server, group).await?, change.report),
+            Self::Spec(patch, report) => (server.patch_spec(group, patch).await?, report),
+        })
+    }
 }
 
 /// The actions that are possible on a site.
 pub(super) fn offers(group: &Group, site: &SiteName) -> Vec<Offer> {
     [
-        offer_choice(group, site),
+        offer_takeover(group, site).or_else(|| offer_choice(group, site)),
         offer_pause(group, site),
         offer_reclone(group, site).filter(|_| !bloodraven_failover::restore::is_replacing_data(group)),
     ]
@@ -37,7 +58,12 @@ pub(super) fn offers(group: &Group, site: &SiteName) -> Vec<Offer> {
 }
 
 /// The change that the user has confirmed, if the same offer still stands.
-pub(super) fn confirmed_change(group: &Group, site: &SiteName, verb: &str, subject: &str) -> anyhow::Result<Change> {
+pub(super) fn confirmed_change(
+    group: &Group,
+    site: &SiteName,
+    verb: &str,
+    subject: &str,
+) -> anyhow::Result<SiteChange> {
     let offer = offers(group, site).into_iter().find(|offer| offer.verb == verb);
     let offer = offer.with_context(|| format!("{verb} is no longer possible for {site}; review the group"))?;
     ensure!(
@@ -56,7 +82,7 @@ impl Offer {
             effect,
             loss,
             subject: subject.unwrap_or_default(),
-            change,
+            change: SiteChange::Annotation(change),
         }
     }
 }
@@ -100,6 +126,39 @@ fn offer_reclone(group: &Group, site: &SiteName) -> Option<Offer> {
     };
     let effect = format!("All data on {site} is replaced with a clone of another site, and its server restarts.");
     Some(Offer::new("Reclone", effect, Some(loss), change))
+}
+
+/// The two steps that promote the last site: the change of the spec, and then the confirmation that the failover waits for.
+fn offer_takeover(group: &Group, site: &SiteName) -> Option<Offer> {
+    let awaits_confirmation = last_site::awaits_confirmation(group, site);
+    if group.site(site)?.role != SiteRole::DisasterRecovery && !awaits_confirmation {
+        return None;
+    }
+    let takeover = last_site::plan(group, site).ok()?;
+    let danger = takeover
+        .danger
+        .map(|danger| format!("First {danger}. "))
+        .unwrap_or_default();
+    if let Some(patch) = takeover.spec {
+        let report = format!("An emergency failover to {site} follows. If it waits, choose {site} again.");
+        return Some(Offer {
+            verb: "Choose",
+            effect: format!(
+                "{danger}In the spec, {}. Make the same change in the group's Helm values or manifest. {report}",
+                takeover.effect
+            ),
+            subject: format!("{} {}", takeover.effect, takeover.loss),
+            loss: Some(takeover.loss),
+            change: SiteChange::Spec(patch, report),
+        });
+    }
+    let change = Change {
+        annotation: EMERGENCY_CONFIRM_STOPPED,
+        value: group.status.emergency.as_ref()?.run_id.to_string(),
+        report: format!("Confirmed. {site} is promoted after one more lease duration."),
+    };
+    let effect = format!("{danger}You confirm that, and the emergency failover stops waiting for their sidecars.");
+    Some(Offer::new("Choose", effect, Some(takeover.loss), change))
 }
 
 fn offer_choice(group: &Group, site: &SiteName) -> Option<Offer> {

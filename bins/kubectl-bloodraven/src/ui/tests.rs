@@ -97,7 +97,7 @@ fn only_the_own_page_is_served() {
 #[tokio::test]
 async fn outdated_or_forbidden_actions_are_refused() {
     const PATH: &str = "/apis/shipstream.io/v1alpha1/namespaces/default/mysqlfailovergroups/orders";
-    let (uid, key) = (Fixture::healthy().group().uid, Fixture::healthy().group().key);
+    let (uid, key) = (Fixture::healthy().group().base.uid, Fixture::healthy().group().base.key);
     let promote = |source, target| json!({ "uid": uid, "action": "promote", "source": source, "target": target });
     let cancel = json!({ "uid": uid, "action": "cancel", "subject": "the request \"iad\"" });
     let recreated = json!({ "uid": "other", "action": "dryRun", "target": "pdx" });
@@ -139,4 +139,32 @@ async fn outdated_or_forbidden_actions_are_refused() {
             .unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+/// With every candidate lost, the console offers the DisasterRecovery site, and then the confirmation that the failover needs.
+#[test]
+fn the_last_site_is_offered_in_two_steps() {
+    let choice = |group: &bloodraven_types::latest::Group| {
+        let offers = json!(super::site_actions::offers(group, &"ord".into()));
+        let mut offers = offers.as_array().unwrap().iter();
+        offers
+            .find(|offer| offer["verb"] == "Choose")
+            .map(|offer| offer["effect"].to_string())
+    };
+    assert_eq!(choice(&Fixture::healthy().group()), None);
+    let lost = Fixture::with_sites([("unreachable", 1), ("unreachable", 1), ("read-only", 1)]);
+    let mut group = lost.clone().group();
+    group.spec.durability = bloodraven_types::enums::Durability::SemiSync;
+    let first = choice(&group).unwrap();
+    for words in ["iad and pdx are stopped", "PrimaryCandidate", "Async"] {
+        assert!(first.contains(words), "{first}");
+    }
+
+    let emergency = json!({
+        "runID": crate::fixture::RUN, "revision": 2, "epoch": 2, "phase": "Revoking", "cause": "PrimaryUnreachable",
+        "sourceSite": "iad", "startTime": now(), "waitReason": "ConsentMissing",
+    });
+    let mut group = lost.status("emergency", emergency).group();
+    group.spec.sites[2].role = bloodraven_types::SiteRole::PrimaryCandidate;
+    assert!(choice(&group).unwrap().contains("You confirm"));
 }

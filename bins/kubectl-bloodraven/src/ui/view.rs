@@ -6,7 +6,8 @@ use bloodraven_failover::status::availability::{ranked_candidates, unavailabilit
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::RunSummary;
-use bloodraven_types::{Group, GroupKey, Outcome, SiteRole, SiteSpec, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, Outcome, SiteRole, SiteSpec, Timestamp};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,7 +16,7 @@ use super::related::RelatedView;
 use super::{runbook, sites};
 use crate::feed::Groups;
 use crate::render::formatting::{self, ago};
-use crate::render::{GroupSnapshot, PastRuns, backup, cache_problem, explanation, waterfalls};
+use crate::render::{GroupSnapshot, PastRuns, backup, cache_problem, explanation, operation_rows, waterfalls};
 use crate::verdict::{Badge, Level, Verdict};
 
 const PAGE_SIZE: usize = 50;
@@ -112,6 +113,7 @@ pub(super) fn group(seen: &GroupSnapshot, related: &RelatedView, now: Timestamp)
         "explanation": report,
         "runbook": links.into_iter().map(runbook::titled_link).collect::<Vec<_>>(),
         "runs": runs.collect::<Vec<_>>(),
+        "operations": operation_rows(group, now),
         "candidates": candidates(group),
         "cancelable": cancelable(group),
         "denial": related.denial,

@@ -168,6 +168,27 @@ fn healthy_sites_are_not_enough() {
     );
 }
 
+/// A group is not healthy while its archiver is gone, or while needed binary logs are about to be purged.
+#[test]
+fn a_lost_archiver_and_logs_at_risk_are_not_healthy() {
+    let reported = |time: Timestamp| {
+        let group = ready()
+            .status("backup", json!({ "archive": { "updateTime": time } }))
+            .group();
+        health(&group, now()).to_string()
+    };
+    assert_eq!(reported(now()), "Healthy: iad accepts writes");
+    let lost = reported(Timestamp::from_unix_seconds(0));
+    assert!(
+        lost.starts_with("Not backed up: ") && lost.ends_with("backup orders --forget"),
+        "{lost}"
+    );
+    let mut sites = ready().value()["status"]["sites"].take();
+    sites[2]["problems"] = json!([{ "code": "BinaryLogsAtRisk", "message": "it fills" }]);
+    let filling = health(&ready().status("sites", sites).group(), now());
+    assert_eq!(filling.to_string(), "Degraded: ord: it fills");
+}
+
 /// A phase that takes too long names its controller.
 #[test]
 fn an_overdue_phase_names_its_controller() {

@@ -5,8 +5,9 @@ use bloodraven_prerequisites::{
     check_server_certificates, worst_severity,
 };
 use bloodraven_types::enums::Check;
+use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{self, DryRun};
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::{SiteName, Timestamp};
 use serde_json::{Value, json};
 
 use crate::commands;
@@ -32,7 +33,7 @@ fn group(change: impl FnOnce(&mut Value)) -> Group {
         ]},
     });
     change(&mut stored);
-    bloodraven_crd::read(stored).unwrap()
+    bloodraven_crd::latest::read(stored).unwrap()
 }
 
 fn healthy() -> Objects {
@@ -435,5 +436,27 @@ fn external_dns_must_read_the_dns_endpoint() {
             expected,
             "{sources:?}"
         );
+    }
+}
+
+/// A lost archiver is reported with the command that confirms its removal, and so are one that makes no progress and schedules
+/// that are gone.
+#[test]
+fn backups_that_have_stopped_are_reported() {
+    let (recent, old) = ("2026-04-20T14:39:30Z", "2026-04-01T00:00:00Z");
+    for (field, expected) in [
+        ("updateTime", "backup orders --forget"),
+        ("completeTime", "restarts"),
+        ("lastBackupTime", "cronjobs"),
+        ("lastVerificationTime", "backup orders --verify"),
+    ] {
+        let check = |time| {
+            let group = group(|stored| stored["status"]["backup"] = json!({ "archive": { field: time } }));
+            run_group_checks(&group, &healthy(), now())
+        };
+        assert_eq!(check(recent), []);
+        let found = check(old);
+        assert_eq!(worst_severity(&found), Some(Severity::Warning), "{field}");
+        assert!(found[0].fix.as_ref().unwrap().contains(expected), "{found:?}");
     }
 }

@@ -48,3 +48,19 @@ fn offline_mode_is_cleared_unless_it_is_persisted() {
         assert_eq!(is_cleared, !is_persisted, "{needs:?}");
     }
 }
+
+/// The sidecar's account gets the privileges for a purge only once the group opts in.
+#[test]
+fn opting_in_to_the_purge_extends_the_sidecars_account() {
+    let mut world = crate::world::World::with_default_servers();
+    assert!(!world.prepare().contains("BINLOG_ADMIN"));
+    world.group = crate::world::group(&serde_json::json!({ "binaryLogs": { "autoPurge": true } }));
+    let plan = world.prepare();
+    for grant in [
+        "GRANT BINLOG_ADMIN, RELOAD",
+        "GRANT bloodraven_kill TO 'fence'@'localhost'",
+    ] {
+        assert!(plan.contains(grant), "{plan}");
+    }
+    assert!(!world.prepare().contains("BINLOG_ADMIN"));
+}

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use bloodraven_prerequisites::{Account, AccountSpec, Action, Guard, Need, Role, Server, Survey, find_needs, steps};
+use bloodraven_types::SiteName;
 use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
+use bloodraven_types::latest::Group;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{Group, SiteName};
 use serde_json::{Value, json};
 
 use crate::commands;
@@ -42,7 +43,7 @@ pub(crate) fn group(spec: &Value) -> Group {
     for (key, value) in spec.as_object().into_iter().flatten() {
         stored["spec"][key] = value.clone();
     }
-    bloodraven_crd::read(stored).unwrap()
+    bloodraven_crd::latest::read(stored).unwrap()
 }
 
 /// A server with the defaults of the official image.

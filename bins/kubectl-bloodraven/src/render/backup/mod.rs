@@ -1,23 +1,21 @@
 //! Renders `status.backup` and the plan of a restore. Line feeds in their text are escaped too, because a table's name
 //! could otherwise forge a line of the plan.
 
-use std::time::Duration;
-
 use bloodraven_archive::running_operation;
+use bloodraven_failover::archiver;
 use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{
     NotableTransaction, Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest,
 };
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::{counted, escape_controls};
-use bloodraven_types::{Group, Timestamp};
 
 use super::columns::{fields, table};
 use super::formatting::{age, ago, or_placeholder};
 use super::report::Report;
 
 pub(crate) const CHECK_ARCHIVER: &str = "check the group's archiver pod and its log";
-/// The archiver reports every 30 s, except during a failover.
-const MAX_REPORT_AGE: Duration = Duration::from_secs(120);
 const OPERATIONS: [(OperationKind, &str); 3] = [
     (OperationKind::Backup, "Base backup"),
     (OperationKind::Verification, "Verification"),
@@ -27,8 +25,8 @@ const OPERATIONS: [(OperationKind, &str); 3] = [
 type Rows = Vec<(&'static str, String)>;
 
 pub(crate) fn describe_stale_archiver(group: &Group, now: Timestamp) -> Option<String> {
-    let time = group.status.backup.as_ref()?.archive.update_time?;
-    (now.since(time) > MAX_REPORT_AGE).then(|| format!("the archiver has not reported since {time}; {CHECK_ARCHIVER}"))
+    archiver::silent_since(group, now)
+        .map(|time| format!("the archiver has not reported since {time}; {CHECK_ARCHIVER}"))
 }
 
 pub(crate) fn describe_step(operation: &Operation) -> String {

@@ -1,5 +1,7 @@
 //! The output of `explain`: why a failover is not progressing, and what to do about it.
 
+mod next_steps;
+
 use std::time::Duration;
 
 use bloodraven_failover::fitness::{self, code};
@@ -13,9 +15,10 @@ use bloodraven_types::enums::{
     EmergencyOutcome, EmergencyWaitReason, Outcome, Phase, Reason, RecoveryState, WaitReason,
 };
 use bloodraven_types::group::{FAILOVER_READY_CONDITION, HELD_CONDITION, READY_CONDITION, SiteStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
+use bloodraven_types::{EmergencyFailover, SiteState, Timestamp};
 
 use super::emergency::{cause, loss_rows};
 use super::formatting::{ago, duration_between};
@@ -74,10 +77,10 @@ pub(crate) fn explanation(
         text.push_str("\n");
     }
     text.append(describe_split_brain(group));
-    let mut write_outage = describe_write_outage(group);
+    let mut write_outage = describe_write_outage(group, liveness, now);
     if let Some(ended) = describe_ended_lease(group, liveness, now).filter(|_| write_outage.is_empty()) {
-        let next = "an emergency failover starts within seconds if the controllers are running";
-        write_outage = Report::block("no site accepts writes", &ended, None, next).with_blank_line();
+        let next = next_steps::without_writer(group, liveness, now);
+        write_outage = Report::block("no site accepts writes", &ended, None, &next).with_blank_line();
     }
     let has_writer = can_commit && write_outage.is_empty();
     text.append(write_outage);
@@ -151,7 +154,8 @@ fn describe_blocked_primary(group: &Group) -> Option<Report> {
         .iter()
         .find_map(|code| fitness::find_problem(&status.problems, code))?;
     let state = format!("applications cannot write to {primary} ({})", problem.code);
-    Some(Report::block(&state, &problem.message, None, "remove that cause").with_blank_line())
+    let next = format!("follow the advice above; to see the statements that wait, run SHOW PROCESSLIST on {primary}");
+    Some(Report::block(&state, &problem.message, None, &next).with_blank_line())
 }
 
 /// Describes why the loss of the primary would not lead to a prompt failover.
@@ -167,10 +171,17 @@ fn describe_failover_obstacle(group: &Group) -> Option<Report> {
         .filter(|_| !is_failing_over(group))?;
     (found.status == "False" && !covered.contains(&found.reason.as_str())).then(|| {
         let state = format!(
-            "the group would not fail over promptly if its primary died now ({})",
+            "the group would not fail over promptly if {} died now ({})",
+            published_primary(group).map_or("its primary", |site| site.as_str()),
             found.reason
         );
-        Report::block(&state, &found.message, None, "remove that cause").with_blank_line()
+        Report::block(
+            &state,
+            &found.message,
+            None,
+            &next_steps::for_obstacle(group, &found.reason),
+        )
+        .with_blank_line()
     })
 }
 
@@ -258,7 +269,7 @@ fn describe_hold(group: &Group) -> Report {
 }
 
 /// Describes a group that has no writable site and no failover in progress. Empty otherwise.
-fn describe_write_outage(group: &Group) -> Report {
+fn describe_write_outage(group: &Group, liveness: &Liveness, now: Timestamp) -> Report {
     let emergency = group
         .status
         .emergency
@@ -289,12 +300,6 @@ fn describe_write_outage(group: &Group) -> Report {
     if emergency || planned || has_writer || held || group.status.sites.is_empty() {
         return Report::default();
     }
-    let next = if group.spec.write_lease.enabled {
-        "wait; an emergency failover starts within seconds. If none does, check that bloodraven-topology-manager is \
-         running"
-    } else {
-        "promote a site manually; emergency failover is not safe without spec.writeLease"
-    };
     let ready = group
         .condition(READY_CONDITION)
         .map(|condition| condition.message.clone());
@@ -329,7 +334,7 @@ fn describe_write_outage(group: &Group) -> Report {
         "no site accepts writes",
         "the primary is lost or was fenced, unless only the controllers cannot reach it",
         detail,
-        next,
+        &next_steps::without_writer(group, liveness, now),
     )
     .with_blank_line()
 }
@@ -404,7 +409,20 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
         String::new()
     };
     let state = format!("{lost}; waiting: {reason}");
-    Report::block(&state, why, run.wait_detail.as_deref(), &format!("{next}{choice}"))
+    let is_without_candidate = [
+        EmergencyWaitReason::NoCandidate,
+        EmergencyWaitReason::IncomparableCandidates,
+        EmergencyWaitReason::ConsentMissing,
+        EmergencyWaitReason::AckersSilent,
+    ]
+    .contains(&reason);
+    let last_resort = next_steps::without_candidate(group).filter(|_| is_without_candidate);
+    Report::block(
+        &state,
+        why,
+        run.wait_detail.as_deref(),
+        &last_resort.unwrap_or_else(|| format!("{next}{choice}")),
+    )
 }
 
 fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> Report {

@@ -63,10 +63,10 @@ fn each_state_is_explained() {
 fn a_target_that_never_catches_up() {
     let waits = json!({ "admission": { "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "TargetLagging" }});
     let mut stored = Fixture::admitting("Admitting").run(waits).value();
-    let behind = explain(&bloodraven_crd::read(stored.clone()).unwrap(), None, now());
+    let behind = explain(&bloodraven_crd::latest::read(stored.clone()).unwrap(), None, now());
     assert!(!behind.contains("cannot catch up"), "{behind}");
     stored["status"]["sites"][1]["recoveryState"] = json!("NeedsReclone");
-    let never = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    let never = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
     for words in ["cannot catch up", "kubectl bloodraven reclone orders pdx --cold"] {
         assert!(never.contains(words), "{words}: {never}");
     }
@@ -78,13 +78,13 @@ fn problems_are_reported_first() {
     let error = "replication has stopped with an error: 1050 Table 't' already exists";
     let mut stored = Fixture::idle().value();
     stored["status"]["activeSite"] = json!(null);
-    let two_writers = bloodraven_crd::read(stored.clone()).unwrap();
+    let two_writers = bloodraven_crd::latest::read(stored.clone()).unwrap();
     assert!(!explain(&two_writers, None, now()).contains("no site accepts writes"));
     stored["status"]["sites"][0]["state"] = json!("unreachable");
     stored["status"]["sites"][1]["sourceConvergenceState"] = json!("Pending");
     stored["status"]["sites"][1]["sourceConvergenceReason"] = json!("MutationFailed");
     stored["status"]["sites"][1]["message"] = json!(error);
-    let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
     for words in [
         "no site accepts writes",
         "an emergency failover starts",
@@ -106,7 +106,7 @@ fn a_lost_primary_and_two_writers_are_reported() {
     ] {
         let mut stored = Fixture::idle().value();
         stored["status"]["sites"][site]["state"] = json!(state);
-        let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+        let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
         assert!(output.contains(expected), "{output}");
     }
 }
@@ -116,7 +116,7 @@ fn a_lost_primary_and_two_writers_are_reported() {
 fn it_ends_with_the_runbook() {
     let sections = |mut stored: serde_json::Value| {
         stored["status"]["sites"][2]["state"] = json!("read-only");
-        let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+        let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
         let links = output
             .lines()
             .filter_map(|line| line.strip_prefix("Runbook: k8s/runbook.md#"));
@@ -211,7 +211,7 @@ fn a_shared_message_is_reported_once() {
     for site in [1, 2] {
         stored["status"]["sites"][site]["message"] = json!("no route");
     }
-    let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
+    let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
     assert!(output.contains("Sites pdx, ord: no route"), "{output}");
 }
 
@@ -225,4 +225,71 @@ fn a_reopened_site_is_no_move() {
     });
     let output = explain(&Fixture::idle().status("emergency", emergency).group(), None, now());
     assert!(output.contains("the same site was made writable again"), "{output}");
+}
+
+/// A failover is promised only if one can start. Otherwise the next step leads to a writer.
+#[test]
+fn only_a_possible_failover_is_promised() {
+    let lost =
+        |pdx, ord| Fixture::with_sites([("unreachable", 1), (pdx, 1), (ord, 1)]).status("activeSite", json!(null));
+    let promise = "an emergency failover starts";
+    assert!(explain(&lost("read-only", "read-only").group(), None, now()).contains(promise));
+
+    let mut reader = lost("unreachable", "read-only").group();
+    reader.spec.sites[2].role = bloodraven_types::SiteRole::ReadOnly;
+    let mut invalid = lost("read-only", "read-only").value();
+    invalid["spec"]["pollInterval"] = json!("5m");
+    let without_manager = Liveness {
+        absent_controllers: Some(vec!["status-writer"]),
+        ..Liveness::default()
+    };
+    for (group, liveness, next) in [
+        (
+            lost("unreachable", "read-only").with_name("shop", "orders").group(),
+            Liveness::default(),
+            "kubectl bloodraven choose orders ord --accept-loss --confirm-stopped --namespace shop",
+        ),
+        (reader, Liveness::default(), "bring back iad or pdx"),
+        (
+            lost("saturated", "unreachable").group(),
+            Liveness::default(),
+            "bring back iad or pdx",
+        ),
+        (
+            bloodraven_crd::latest::read(invalid).unwrap(),
+            Liveness::default(),
+            "spec.pollInterval",
+        ),
+        (
+            lost("read-only", "read-only").group(),
+            without_manager,
+            "start the controllers",
+        ),
+    ] {
+        let output = super::explain(&group, &liveness, None, now());
+        assert!(output.contains(next) && !output.contains(promise), "{next}: {output}");
+    }
+}
+
+/// The advice for an obstacle to a future failover is a command.
+#[test]
+fn an_obstacle_has_a_command() {
+    for (reason, command) in [
+        (
+            "AckersSilent",
+            "kubectl describe pods --namespace default --selector app.kubernetes.io/instance=orders,shipstream.io/site=ord",
+        ),
+        ("ClaimHeld", "kubectl bloodraven release orders"),
+        ("AccountUnusable", "kubectl bloodraven doctor orders"),
+    ] {
+        let output = explain(
+            &Fixture::idle().with_readiness("False", reason, "an obstacle").group(),
+            None,
+            now(),
+        );
+        assert!(
+            output.contains("if iad died now") && output.contains(command),
+            "{output}"
+        );
+    }
 }

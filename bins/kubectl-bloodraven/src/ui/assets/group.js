@@ -2,7 +2,7 @@
 
 import { openCancel, openFailover, openRunbook, openSiteAction } from "./dialogs.js";
 import { badge, card, fields, h, readiness } from "./dom.js";
-import { runsCard } from "./runs.js";
+import { operationsCard, runsCard } from "./runs.js";
 
 const ROLES = { PrimaryCandidate: "Primary candidate", DisasterRecovery: "Disaster recovery", ReadOnly: "Read replica" };
 
@@ -33,6 +33,7 @@ export function groupPage(group, { path, scope, isLive }) {
       h("div.side", {}, leaseCard(group.lease), clientsCard(group))),
     group.backups && card("backups", "Backups", h("div.headline", {}, badge(group.backups.badge)), fields(group.backups.rows)),
     runsCard(group.runs),
+    operationsCard(group.operations),
     !isTroubled && explanation(group),
   ];
 }

@@ -8,6 +8,18 @@ export function runsCard(runs) {
   return card("runs", "Failovers", runs.length ? runs.map(runSection) : h("p.muted", {}, "No failover has been recorded."));
 }
 
+const OPERATION_LEVELS = { Succeeded: "healthy", Failed: "warning", "in progress": "changing" };
+
+export function operationsCard(operations) {
+  const row = ({ started, kind, site, outcome, duration, message }) =>
+    h("div.parts", {},
+      h("b", {}, `${kind} of ${site}`),
+      badge({ level: OPERATION_LEVELS[outcome] ?? "neutral", label: outcome }),
+      h("span", {}, message),
+      h("span.muted.last", {}, duration ? `${started}, took ${duration}` : started));
+  return operations.length > 0 && card("operations", "Rewinds, clones and restores", operations.map(row));
+}
+
 function runSection({ run, badge: outcome, started, notes }, index) {
   const isEmergency = run.kind === "Emergency";
   const figure = (name, value) => h("span.figure", {}, value && [h("span.muted", {}, `${name} `), h("b", {}, value)]);

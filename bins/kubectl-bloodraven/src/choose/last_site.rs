@@ -1,0 +1,280 @@
+//! Promotes a DisasterRecovery site after the loss of every candidate.
+//!
+//! ```text
+//! spec: candidate, and Async if it would have no acknowledger ─► emergency failover ─► confirmation and choice ─► writer
+//! ```
+//!
+//! Each step is derived from the group, so the command can be repeated after an interruption.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use bloodraven_failover::emergency::{are_peers_confirmed_stopped, chosen_site};
+use bloodraven_failover::{durability, fitness, restore};
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, EMERGENCY_WITHOUT_LEASE};
+use bloodraven_types::enums::{Durability, EmergencyWaitReason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::text::counted;
+use bloodraven_types::{EmergencyFailover, SiteName, SiteRole, SiteState};
+use serde_json::{Value, json};
+
+use crate::api::Server;
+use crate::args::Choose;
+use crate::exit;
+use crate::render::staleness::writable_sites;
+
+/// How long to follow the failover, in addition to the lease that it waits for.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The promotion of a site that the lost candidates do not know as one of them.
+#[derive(Debug)]
+pub(crate) struct Takeover {
+    /// The patch of the spec, unless it has been applied.
+    pub(crate) spec: Option<Value>,
+    /// What the patch changes.
+    pub(crate) effect: String,
+    pub(crate) loss: String,
+    /// The danger that only an administrator can rule out, unless the former primary has provably stopped.
+    pub(crate) danger: Option<String>,
+}
+
+/// The command that promotes the site.
+pub(crate) fn command(group: &Group, site: &SiteName) -> String {
+    let key = &group.key;
+    format!(
+        "kubectl bloodraven choose {} {site} --accept-loss --confirm-stopped --namespace {}",
+        key.name, key.namespace
+    )
+}
+
+/// The site to recommend when no candidate is left: the one that responds and has the most transactions.
+pub(crate) fn best_site(group: &Group) -> Option<&SiteName> {
+    let waits_for = |reason| live_run(group).is_some_and(|run| run.wait_reason == Some(reason));
+    let mut candidates = group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| site.role == SiteRole::PrimaryCandidate);
+    let has_no_candidate = waits_for(EmergencyWaitReason::NoCandidate)
+        || waits_for(EmergencyWaitReason::IncomparableCandidates)
+            && !candidates.any(|site| has_usable_data(group, &site.name));
+    let sites = group.spec.sites.iter().filter(|site| match site.role {
+        SiteRole::DisasterRecovery => has_no_candidate || are_other_candidates_lost(group, &site.name),
+        SiteRole::PrimaryCandidate => awaits_confirmation(group, &site.name),
+        SiteRole::ReadOnly => false,
+    });
+    let ranked = sites.filter_map(|site| {
+        let status = fitness::status_of(group, &site.name).filter(|status| status.state == SiteState::ReadOnly)?;
+        let executed = status
+            .gtid_executed
+            .as_deref()
+            .and_then(|set| set.parse::<GtidSet>().ok());
+        let rank = (
+            site.role == SiteRole::PrimaryCandidate,
+            durability::can_replicate(status),
+            executed.map(|set| set.count()),
+        );
+        Some((rank, &site.name))
+    });
+    ranked.max_by_key(|(rank, _)| *rank).map(|(_, site)| site)
+}
+
+/// Whether the site is a candidate already, and the failover waits for the consent of the lost ones.
+pub(crate) fn awaits_confirmation(group: &Group, site: &SiteName) -> bool {
+    let waits = live_run(group)
+        .is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::ConsentMissing) && !is_proven(run));
+    waits && are_other_candidates_lost(group, site)
+}
+
+/// Whether the former primary and at least one more candidate are unreachable, and no other candidate responds.
+fn are_other_candidates_lost(group: &Group, site: &SiteName) -> bool {
+    let others = group
+        .spec
+        .sites
+        .iter()
+        .filter(|other| other.role == SiteRole::PrimaryCandidate && other.name != *site);
+    others.clone().count() >= 2
+        && others
+            .into_iter()
+            .all(|other| state_of(group, &other.name) == SiteState::Unreachable)
+}
+
+/// Checks that the site can take over, and describes the consequences.
+pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
+    let (name, role) = (&group.key.name, crate::site_work::find_site(group, site)?.role);
+    let is_stuck = live_run(group).is_some_and(|run| run.wait_reason.is_some_and(needs_another_site));
+    ensure!(
+        writable_sites(group).is_empty() && (is_stuck || are_other_candidates_lost(group, site)),
+        "{site} is a {role} site, and is never promoted in this way while a candidate accepts writes or can take over"
+    );
+    ensure!(
+        role != SiteRole::ReadOnly,
+        "{site} is a {role} site and is never promoted"
+    );
+    ensure!(state_of(group, site) == SiteState::ReadOnly, "{site} does not respond");
+    ensure!(
+        !fitness::is_paused(group, site),
+        "{site} is paused; first run: kubectl bloodraven resume {name} {site}"
+    );
+    ensure!(
+        !restore::is_replacing_data(group),
+        "a restore is replacing the sites' data"
+    );
+    ensure!(
+        group.spec.write_lease.enabled || group.annotation(EMERGENCY_WITHOUT_LEASE) == Some("true"),
+        "spec.writeLease.enabled is false, so no emergency failover starts; promote a site manually"
+    );
+    let (mut spec, mut effects, mut patch) = (group.spec.clone(), Vec::new(), serde_json::Map::new());
+    if role != SiteRole::PrimaryCandidate {
+        let chosen = spec.sites.iter_mut().filter(|other| other.name == *site);
+        chosen.for_each(|chosen| chosen.role = SiteRole::PrimaryCandidate);
+        patch.insert("sites".to_owned(), json!(spec.sites));
+        effects.push(format!("the role of {site} becomes PrimaryCandidate"));
+    }
+    if durability::wait_count(&spec).is_some_and(|needed| count_other_ackers(group, site) < needed as usize) {
+        spec.durability = Durability::Async;
+        patch.insert("durability".to_owned(), json!(spec.durability));
+        effects.push("spec.durability becomes Async, because too few sites are left to acknowledge commits".to_owned());
+    }
+    if let Some(problem) = bloodraven_crd::validate(&spec).first() {
+        bail!("as a candidate, {problem}");
+    }
+    let lost = group.spec.sites.iter().filter(|other| {
+        other.role == SiteRole::PrimaryCandidate && state_of(group, &other.name) == SiteState::Unreachable
+    });
+    let lost = lost.map(|other| other.name.as_str()).collect::<Vec<_>>().join(" and ");
+    Ok(Takeover {
+        spec: (!patch.is_empty()).then_some(Value::Object(patch)),
+        effect: effects.join(", and "),
+        loss: describe_loss(group, site),
+        danger: (!lost.is_empty() && !live_run(group).is_some_and(is_proven)).then(|| {
+            format!("make sure that {lost} are stopped: if they are only cut off from this cluster, they keep accepting writes")
+        }),
+    })
+}
+
+const fn needs_another_site(reason: EmergencyWaitReason) -> bool {
+    use EmergencyWaitReason::{AckersSilent, ConsentMissing, IncomparableCandidates, NoCandidate, RelayNotApplied};
+    matches!(
+        reason,
+        NoCandidate | IncomparableCandidates | AckersSilent | ConsentMissing | RelayNotApplied
+    )
+}
+
+/// Whether the site responds with the group's data. An empty server may need logs that the new primary has purged.
+fn has_usable_data(group: &Group, site: &SiteName) -> bool {
+    fitness::status_of(group, site).is_some_and(|status| {
+        status.state == SiteState::ReadOnly
+            && durability::can_replicate(status)
+            && status.gtid_executed.as_deref() != Some("")
+            && !fitness::has_problem(&status.problems, fitness::code::SERVER_REPLACED)
+    })
+}
+
+fn count_other_ackers(group: &Group, site: &SiteName) -> usize {
+    let others = group
+        .spec
+        .sites
+        .iter()
+        .filter(|other| other.name != *site && has_usable_data(group, &other.name));
+    others
+        .filter(|other| durability::could_acknowledge(group, other, &fitness::recorded_problems(group, &other.name)))
+        .count()
+}
+
+fn describe_loss(group: &Group, site: &SiteName) -> String {
+    let executed = |site: &SiteName| {
+        fitness::status_of(group, site)?
+            .gtid_executed
+            .as_deref()?
+            .parse::<GtidSet>()
+            .ok()
+    };
+    let seen = group.spec.sites.iter().filter_map(|other| executed(&other.name));
+    let seen = seen.fold(GtidSet::new(), |all, set| all.union(&set));
+    let loss = format!("every transaction that {site} has not received");
+    match executed(site).map(|own| seen.subtract(&own).count()) {
+        None | Some(0) => loss,
+        Some(count) => format!(
+            "{loss}; other sites were last seen with {} that it has not applied",
+            counted(count, "transaction")
+        ),
+    }
+}
+
+fn state_of(group: &Group, site: &SiteName) -> SiteState {
+    fitness::status_of(group, site).map_or(SiteState::Unknown, |status| status.state)
+}
+
+fn live_run(group: &Group) -> Option<&EmergencyFailover> {
+    group.status.emergency.as_deref().filter(|run| run.is_live())
+}
+
+fn is_proven(run: &EmergencyFailover) -> bool {
+    run.lease.as_ref().is_some_and(|lease| lease.proof.is_some())
+}
+
+/// Promotes the site, and waits until it accepts writes.
+pub(super) async fn run(server: &Server, options: &Choose, mut group: Group) -> anyhow::Result<u8> {
+    let site = SiteName::new(&options.site);
+    let takeover = match plan(&group, &site) {
+        Ok(takeover) => takeover,
+        Err(problem) => {
+            eprintln!("no site was chosen: {problem}");
+            return Ok(exit::NOT_STARTED);
+        }
+    };
+    if !options.accept_loss || takeover.danger.is_some() && !options.confirm_stopped {
+        eprintln!("promoting {site} loses {}", takeover.loss);
+        let notes = takeover
+            .spec
+            .map(|_| takeover.effect)
+            .into_iter()
+            .chain(takeover.danger);
+        notes.for_each(|note| eprintln!("{note}"));
+        eprintln!("to proceed, run: {}", command(&group, &site));
+        return Ok(exit::NOT_STARTED);
+    }
+    println!("chose {site}; accepted loss: {}", takeover.loss);
+    let deadline = Instant::now() + TIMEOUT + group.spec.sidecar.lease_timeout.get();
+    let (mut needs_patch, mut run_id) = (takeover.spec.is_some(), None);
+    while writable_sites(&group).is_empty() && Instant::now() < deadline {
+        if needs_patch {
+            // The patch has the whole list of sites, so it is derived from the version that it is applied to.
+            needs_patch = match plan(&group, &site)?.spec {
+                Some(patch) => server.patch_spec(&group, patch).await? != crate::api::WriteOutcome::Done,
+                None => false,
+            };
+            if !needs_patch {
+                println!("{}", takeover.effect);
+            }
+        } else if let Some(run) = live_run(&group).filter(|run| *run_id.get_or_insert(run.run_id) == run.run_id) {
+            // The decision is for one failover. A later one may have other sites to choose from.
+            if chosen_site(&group, run).as_ref() != Some(&site) {
+                let value = super::choice_value(run.run_id, &site);
+                server.annotate(&group, EMERGENCY_CHOICE, Some(&value)).await?;
+            } else if options.confirm_stopped && !are_peers_confirmed_stopped(&group, run) {
+                let value = run.run_id.to_string();
+                server.annotate(&group, EMERGENCY_CONFIRM_STOPPED, Some(&value)).await?;
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        group = server.group(&options.group).await?;
+    }
+    let (name, namespace) = (&group.key.name, &group.key.namespace);
+    if writable_sites(&group) != [site.as_str()] {
+        eprintln!(
+            "{site} is not the primary, and the changes to the spec remain; see: kubectl bloodraven explain {name} --namespace {namespace}"
+        );
+        return Ok(exit::NOT_STARTED);
+    }
+    println!("{site} accepts writes");
+    if takeover.spec.is_some() {
+        println!(
+            "make the same changes in the group's Helm values or manifest, or its next deployment will try to undo them"
+        );
+    }
+    Ok(exit::SUCCESS)
+}
