@@ -2,8 +2,8 @@
 #
 #   kubectl -n argocd patch configmap argocd-cm --patch-file k8s/argocd/health.yaml
 #
-# The group is Degraded while its Degraded condition is True, and while an automation hold is in effect, so that no sync
-# proceeds during a split brain that needs manual recovery. It is Progressing until it is Ready.
+# The group is Degraded while its Degraded condition is True or Archiving is False, and while an automation hold is in
+# effect, so that no sync proceeds during a split brain that needs manual recovery. It is Progressing until it is Ready.
 data:
   resource.customizations.health.shipstream.io_MysqlFailoverGroup: |
     local os = require("os")
@@ -56,5 +56,8 @@ data:
       and (reason == "ReplicationBroken" or reason == "ReplicationSourceMismatch")
     if has_started and is("Degraded") and not is_joining then
       return { status = "Degraded", message = conditions.Degraded.message or "Degraded" }
+    end
+    if conditions.Archiving ~= nil and not is("Archiving") then
+      return { status = "Degraded", message = conditions.Archiving.message or "not backed up" }
     end
     return { status = is("Ready") and "Healthy" or "Progressing", message = ready.message or "" }

@@ -89,8 +89,8 @@ spec:
                 command:
                   - /bin/sh
                   - -c
-                  # Waits 2 s for the sidecar to write into the file, and then a minute for it to remove the file.
-                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 60 ]; do sleep 1; done; rm -f "$0"'
+                  # Waits 2 s for the sidecar to write into the file, and then 65 s for it to move or fence the primary and remove the file.
+                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done; rm -f "$0"'
                   - /var/run/mysqld/prestop
           volumeMounts:
             - name: mysql-run

@@ -49,7 +49,7 @@ controllers:
   replicationUser: replication
 
 mysql:
-  # MySQL 8.4 LTS or 9.x: the official image, or any with mysqld, mysqladmin and /bin/sh. Empty time zone tables are
+  # MySQL 8.4 LTS or 9.x: the official image, or any with mysqld, mysqladmin, coreutils and /bin/sh. Empty time zone tables are
   # filled from the image when a server starts. Without /usr/share/zoneinfo and mysql_tzinfo_to_sql, they get only UTC.
   image:
     repository: mysql
@@ -59,13 +59,13 @@ mysql:
   # User and group ID of mysqld and the sidecar, and owner of the data files: the `mysql` user in the official image.
   # With null, the servers' pods have no IDs, as with omitUserIds.
   uid: 999
-  # Options for the [mysqld] section, such as `max_connections: 500`. Binary logs share the data volume and are kept
-  # for 30 days, unless you set `binlog_expire_logs_seconds`.
+  # Options for the [mysqld] section, such as `max_connections: 500`. Binary logs share the data volume. They are kept
+  # for 30 days (`binlog_expire_logs_seconds`) or as long as they fit, unless `spec.binaryLogs.autoPurge` is false.
   settings: {}
   # Added to the containers of mysqld and of its initialization. The backup Jobs get TZ too.
   extraEnv: []
   extraVolumeMounts: []
-  # The buffer pool gets half of the memory limit, and leaves at least 768 MiB, unless you set `innodb_buffer_pool_size`. In
+  # The buffer pool, the redo log and max_connections follow the memory limit, unless you set them; see k8s/docs/settings.md. In
   # production, request as much as the limit, so that a node under memory pressure does not evict the server.
   resources:
     requests:
@@ -73,11 +73,7 @@ mysql:
       memory: 1Gi
     limits:
       memory: 2Gi
-  # StatefulSet volume templates are immutable. To expand the volumes (the StorageClass needs allowVolumeExpansion),
-  # resize each site's PVC, delete its StatefulSet but not the pod, and upgrade with the new size. The servers keep
-  # running.
-  #   kubectl patch pvc data-mysql-<group>-<site>-0 --patch '{"spec": {"resources": {"requests": {"storage": "20Gi"}}}}'
-  #   kubectl delete statefulset mysql-<group>-<site> --cascade=orphan
+  # StatefulSet volume templates are immutable. To expand the volumes, follow k8s/docs/volumes.md.
   storage:
     size: 10Gi
     # Default: the cluster's default StorageClass.
@@ -165,7 +161,7 @@ cache:
       memory: 64Mi
     limits:
       memory: 512Mi
-  # Expand it like mysql.storage. The PVCs are data-cache-<group>-<site>-0 and the StatefulSets cache-<group>-<site>.
+  # To expand it, follow k8s/docs/volumes.md.
   storage:
     size: 1Gi
     className: ""
@@ -213,6 +209,13 @@ services:
 rollout:
   # Run `kubectl bloodraven rollout` in a Helm hook after each upgrade or rollback; see k8s/docs/maintenance.md.
   afterUpgrade: false
+  # Such as --timeout=30m.
+  extraArgs: []
+
+sql:
+  # A Secret whose keys are SQL files. A hook applies them as root on the primary after each install and upgrade, in the order
+  # of their names, so the statements must be repeatable; see k8s/docs/sql.md.
+  existingSecret: ""
   # Such as --timeout=30m.
   extraArgs: []
 

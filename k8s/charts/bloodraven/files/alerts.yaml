@@ -137,6 +137,23 @@ groups:
         annotations:
           summary: 'The volume of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is filling up, with {{ $value | humanizePercentage }} free'
           runbook_url: k8s/runbook.md#mysqlvolumefillingup
+      - alert: MysqlBinaryLogsAtRisk
+        expr: |-
+          (bloodraven_site_binary_logs_at_risk == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The volume of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is filling up with logs that are still needed'
+          runbook_url: k8s/runbook.md#mysqlbinarylogsatrisk
+      - alert: MysqlBinaryLogsUnmanaged
+        expr: |-
+          (bloodraven_site_binary_logs_unmanaged == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The binary logs of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} are not being purged'
+          runbook_url: k8s/runbook.md#mysqlbinarylogsunmanaged
       - alert: MysqlSiteUnfit
         expr: |-
           (bloodraven_site_unfit == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
@@ -168,10 +185,15 @@ groups:
           summary: 'The write lease of the primary{{ with $labels.group }} of {{ $labels.namespace }}/{{ . }}{{ end }} with sidecar {{ $labels.instance }} has not been confirmed for {{ $value | humanizeDuration }}'
           runbook_url: k8s/runbook.md#mysqlwriteleasewithoutnews
       - alert: MysqlArchiverDown
-        # Deleted pods export no metrics, so expect every archiver that was seen in the last 6 hours.
+        # The topology manager knows which groups have an archive. While it is down too, expect every archiver that was
+        # seen in the last 6 hours.
         expr: |-
           (
-            group by (namespace, group) (last_over_time(bloodraven_backup_archive_lag_seconds[6h]))
+            group by (namespace, group) ((bloodraven_archiving == 0) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+              or (
+                group by (namespace, group) (last_over_time(bloodraven_backup_archive_lag_seconds[6h]))
+                  unless on (namespace, group) ((bloodraven_archiving == -1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+              )
               or group by (namespace, group) (up{container="archiver", group!=""})
           ) unless on (namespace, group) bloodraven_backup_archive_lag_seconds
         for: 5m

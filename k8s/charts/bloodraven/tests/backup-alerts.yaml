@@ -27,6 +27,61 @@ tests:
               summary: The archiver of shop/new is down, so new transactions are not backed up
               runbook_url: k8s/runbook.md#mysqlarchiverdown
 
+  - name: A lost archiver alerts for as long as the group has an archive, even if it was never scraped, and no longer.
+    interval: 5m
+    input_series:
+      - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
+        values: 1x100
+      - series: bloodraven_archiving{job="b", instance="1", namespace="shop", group="lost"}
+        values: 1 1 0x98
+      - series: bloodraven_archiving{job="b", instance="1", namespace="shop", group="forgotten"}
+        values: 1 1 0 -1x97
+      - series: bloodraven_backup_archive_lag_seconds{namespace="shop", group="forgotten"}
+        values: 1 1 stale
+      # This archiver runs, so MysqlArchiveBehind reports it.
+      - series: bloodraven_archiving{job="b", instance="1", namespace="shop", group="behind"}
+        values: 0x100
+      - series: bloodraven_backup_archive_lag_seconds{namespace="shop", group="behind"}
+        values: 900x100
+      - series: bloodraven_archiving{job="b", instance="standby", namespace="shop", group="fine"}
+        values: 0x100
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MysqlArchiverDown
+        exp_alerts: &lost
+          - exp_labels: {severity: warning, namespace: shop, group: lost}
+            exp_annotations:
+              summary: The archiver of shop/lost is down, so new transactions are not backed up
+              runbook_url: k8s/runbook.md#mysqlarchiverdown
+      - {eval_time: 8h, alertname: MysqlArchiverDown, exp_alerts: *lost}
+
+  - name: Binary logs at risk alert at once, and unmanaged ones only after the time for a rollout.
+    interval: 5m
+    input_series:
+      - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
+        values: 1x20
+      - series: bloodraven_site_binary_logs_at_risk{job="b", instance="1", namespace="shop", group="orders", site="iad"}
+        values: 0 1 0
+      - series: bloodraven_site_binary_logs_unmanaged{job="b", instance="1", namespace="shop", group="orders", site="ord"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MysqlBinaryLogsAtRisk
+        exp_alerts:
+          - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: iad}
+            exp_annotations:
+              summary: The volume of iad of shop/orders is filling up with logs that are still needed
+              runbook_url: k8s/runbook.md#mysqlbinarylogsatrisk
+      - {eval_time: 10m, alertname: MysqlBinaryLogsAtRisk, exp_alerts: []}
+      - {eval_time: 55m, alertname: MysqlBinaryLogsUnmanaged, exp_alerts: []}
+      - eval_time: 60m
+        alertname: MysqlBinaryLogsUnmanaged
+        exp_alerts:
+          - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: ord}
+            exp_annotations:
+              summary: The binary logs of ord of shop/orders are not being purged
+              runbook_url: k8s/runbook.md#mysqlbinarylogsunmanaged
+
   - name: Lasting lag raises one alert, and any other lasting problem raises another.
     interval: 5m
     input_series:

@@ -98,7 +98,7 @@ done
     if [ -n "${GROUP_MARK:-}" ]; then
         say "ALTER USER $controller ATTRIBUTE '{\"bloodraven_group\": \"$GROUP_MARK\"}';"
     fi
-    say "GRANT REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, SET_ANY_DEFINER, CLONE_ADMIN, SHOW VIEW ON *.* TO $controller;"
+    say "GRANT REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, SET_ANY_DEFINER, TRANSACTION_GTID_TAG, CLONE_ADMIN, SHOW VIEW ON *.* TO $controller;"
     say "GRANT SELECT ON performance_schema.* TO $controller;"
     say "CREATE ROLE IF NOT EXISTS bloodraven_kill;"
     say "GRANT CONNECTION_ADMIN, SYSTEM_USER ON *.* TO bloodraven_kill;"
@@ -109,6 +109,10 @@ done
     say "GRANT SELECT ON mysql.* TO $(quoted "$REPLICATION_USER")@'%';"
     account fence localhost /etc/mysql-accounts/fence-password reset
     say "GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SERVICE_CONNECTION_ADMIN ON *.* TO 'fence'@'localhost';"
+    # For the purge of binary logs.
+    say "GRANT BINLOG_ADMIN, RELOAD, PROCESS, REPLICATION CLIENT, REPLICATION SLAVE, REPLICATION_SLAVE_ADMIN ON *.* TO 'fence'@'localhost';"
+    say "GRANT SELECT ON performance_schema.* TO 'fence'@'localhost';"
+    say "GRANT bloodraven_kill TO 'fence'@'localhost';"
     if [ -n "${PROXY_USER:-}" ]; then
         account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset
         say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"

@@ -117,8 +117,8 @@ ids are above 16, because ids up to 16 may have been assigned by site order.
 
 {{/* A storage size in bytes, for comparison: Kubernetes normalizes 1024Mi to 1Gi. */}}
 {{- define "mysql-group.bytes" -}}
-{{- $units := dict "" 1 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
-{{- round (mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .))) 0 | printf "%.0f" -}}
+{{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
+{{- round (mulf (regexFind "^[0-9.]+([eE][+-]?[0-9]+)?" .) (get $units (regexFind "[A-Za-z]*$" .))) 0 | printf "%.0f" -}}
 {{- end -}}
 
 {{/*
@@ -131,7 +131,7 @@ dict of `root`, the StatefulSet's `name`, `storage`, and its `key` in the values
 {{- $size := dig "spec" "resources" "requests" "storage" "" . -}}
 {{- $class := dig "spec" "storageClassName" "" . -}}
 {{- if or (ne (include "mysql-group.bytes" $size) (include "mysql-group.bytes" $.storage.size)) (ne $class $.storage.className) -}}
-{{- fail (printf "%s: the volume of StatefulSet %s has size %s and class %q, which are immutable. For the steps, see %s in values.yaml" $.key $.name $size $class $.key) -}}
+{{- fail (printf "%s: the volume of StatefulSet %s has size %s and class %q, which are immutable. To expand it, see k8s/docs/volumes.md" $.key $.name $size $class) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

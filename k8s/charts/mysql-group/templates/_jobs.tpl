@@ -44,7 +44,7 @@ spec:
 {{- end }}
 {{- end -}}
 
-{{/* The pod template. Also takes `args`, and optionally the sources of a projected volume as `files`. */}}
+{{/* The pod template. Also takes `args`, and optionally the sources of a projected volume as `files`, and with them `sqlSecret`. */}}
 {{- define "mysql-group.jobPod" -}}
 {{- $values := .root.Values -}}
 metadata:
@@ -64,6 +64,7 @@ spec:
       imagePullPolicy: {{ $values.sidecar.image.pullPolicy | quote }}
       command: [/usr/bin/kubectl-bloodraven, {{ .verb }}, {{ include "mysql-group.group" .root | quote }}]
       args: {{- concat .args ((get $values .verb).extraArgs | default list) | toYaml | nindent 8 }}
+      terminationMessagePolicy: FallbackToLogsOnError
       resources:
         requests: {cpu: 20m, memory: 32Mi}
         limits: {memory: 512Mi}
@@ -75,7 +76,15 @@ spec:
   {{- with .files }}
       volumeMounts:
         - {name: files, mountPath: /etc/bloodraven, readOnly: true}
+        {{- if $.sqlSecret }}
+        - {name: sql, mountPath: /etc/bloodraven-sql, readOnly: true}
+        {{- end }}
   volumes:
+    {{- with $.sqlSecret }}
+    # Optional, so that a missing Secret fails the Job instead of leaving its pod pending.
+    - name: sql
+      secret: {secretName: {{ . | quote }}, defaultMode: 0440, optional: true}
+    {{- end }}
     - name: files
       projected:
         defaultMode: 0440

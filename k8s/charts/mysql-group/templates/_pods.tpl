@@ -49,22 +49,56 @@ pending if its volume is in the same zone as a peer.
 {{- with $fields }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
-{{/*
-The size of the buffer pool: half of the container's memory, but leaving 768 MiB for the rest of mysqld, in InnoDB's chunks of 128 MiB.
-Empty if that is no more than MySQL's default, or if a setting decides. Takes a dict of `resources` and a list of `settings`.
+{{/* The mounts that mysqld and its initialization share. */}}
+{{- define "mysql-group.serverMounts" -}}
+- {name: data, mountPath: /var/lib/mysql, subPath: mysql}
+- {name: run, mountPath: /run/mysqld, subPath: mysqld}
+- {name: run, mountPath: /run/start, subPath: start}
+- {name: temporary, mountPath: /tmp}
+- {name: accounts, mountPath: /etc/mysql-accounts, readOnly: true}
+- {name: controllers, mountPath: /etc/mysql-controllers, readOnly: true}
+- {name: mysql-certificate, mountPath: /etc/mysql-certificate, readOnly: true}
+- {name: mysql-ca, mountPath: /etc/bloodraven/mysql-ca, readOnly: true}
+{{- with .Values.mysql.extraVolumeMounts }}
+{{- toYaml . | nindent 0 }}
+{{- end }}
+{{- end -}}
 
-It is an argument and not in my.cnf, because a restarted container reads the new file while it still has its old limit.
+{{/*
+A list of the mysqld arguments that follow the container's memory. Takes a dict of `resources`, `storage` and a list of
+`settings`. An argument is left out if it would not exceed MySQL's default, or if a setting decides.
 */}}
-{{- define "mysql-group.bufferPoolSize" -}}
+{{- define "mysql-group.sizes" -}}
 {{- $memory := ((.resources).limits).memory | default ((.resources).requests).memory | default "0" -}}
-{{- $chunks := div (include "mysql-group.bytes" (include "mysql-group.scalar" $memory)) 134217728 -}}
-{{- $chunks = min (div $chunks 2) (sub $chunks 6) -}}
+{{- $memory = div (include "mysql-group.bytes" (include "mysql-group.scalar" $memory)) 1048576 -}}
+{{- $volume := div (include "mysql-group.bytes" .storage.size) 1048576 -}}
+{{- /* Half of the memory, but leaving 768 MiB for the rest of mysqld, in InnoDB's chunks of 128 MiB. */ -}}
+{{- $pool := mul (div (min (div $memory 2) (sub $memory 768)) 128) 128 -}}
+{{- /* A clone needs room for two redo logs, and crash recovery reads one. */ -}}
+{{- $redo := min (div $memory 4) (div $volume 20) 4096 -}}
+{{- /* A quarter of the memory at 1 MiB for each session, up to the proxy's default limit. */ -}}
+{{- $connections := min (div $memory 4) 10000 -}}
+{{- $dedicated := false -}}
 {{- range $settings := .settings -}}
-{{- range $name, $_ := $settings -}}
-{{- if regexMatch "^(loose.)?innodb.(buffer.pool.size|dedicated.server)$" $name }}{{ $chunks = 0 }}{{ end -}}
+{{- range $name, $value := $settings -}}
+{{- $name = regexReplaceAll "^loose_" (replace "-" "_" $name) "" -}}
+{{- if eq $name "innodb_dedicated_server" }}{{ $dedicated = not (has (toString $value | lower) (list "off" "false" "0")) }}{{ end -}}
+{{- if eq $name "innodb_buffer_pool_size" }}{{ $pool = 0 }}{{ end -}}
+{{- if has $name (list "innodb_redo_log_capacity" "innodb_log_file_size" "innodb_log_files_in_group") }}{{ $redo = 0 }}{{ end -}}
+{{- if eq $name "max_connections" }}{{ $connections = 0 }}{{ end -}}
 {{- end -}}
 {{- end -}}
-{{- if gt (int $chunks) 1 }}{{ mul $chunks 128 }}M{{ end -}}
+{{- if $dedicated }}{{ $pool = 0 }}{{ $redo = 0 }}{{ end -}}
+{{- if gt (int $pool) 128 }}
+- --innodb-buffer-pool-size={{ $pool }}M
+{{- end }}
+{{- if gt (int $redo) 100 }}
+{{- /* Releases before 8.0.30 lack this variable, and ignore it because of the prefix. */}}
+- --loose-innodb-redo-log-capacity={{ $redo }}M
+{{- end }}
+{{- if gt (int $connections) 151 }}
+- --max-connections={{ $connections }}
+{{- end }}
 {{- end -}}
 
 {{/* The container of the Prometheus exporter for MySQL. */}}

@@ -26,6 +26,15 @@
 {{- fail (printf "sites: %q is missing, and nothing was changed; to remove it, first run: kubectl bloodraven retire %s %s" . $group .) -}}
 {{- end -}}
 {{- end -}}
+{{- /* `choose` makes a DisasterRecovery site a candidate. Older values would fence it again, or stop its promotion. */ -}}
+{{- $primary := dig "status" "activeSite" "" $found -}}
+{{- range $live := dig "spec" "sites" (list) $found -}}
+{{- range $.Values.sites -}}
+{{- if and (eq .name $live.name) (eq $live.role "PrimaryCandidate") (ne .role $live.role) (or (not $primary) (eq .name $primary)) -}}
+{{- fail (printf "sites: %q %s, so it cannot become %s, and nothing was changed; give it the role PrimaryCandidate in your values, or first fail over to another site" .name (ternary "is the primary" "may be about to become the primary" (eq .name $primary)) .role) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- $sites := list -}}
 {{- range .Values.sites -}}
 {{- $site := dict "name" .name "role" .role "host" (printf "%s-%s.%s.svc" $fullname .name $.Release.Namespace) "adminPort" 33062 -}}
@@ -36,7 +45,8 @@
 {{- end -}}
 {{- $sites = append $sites $site -}}
 {{- end -}}
-{{- $spec := dict "sites" $sites -}}
+{{- /* The default is here and not in values.yaml, so that it also applies after --reuse-values. */ -}}
+{{- $spec := dict "sites" $sites "binaryLogs" (dict "autoPurge" (dig "binaryLogs" "autoPurge" true (.Values.spec | default dict))) -}}
 {{- with include "mysql-group.credentials" . | fromYaml -}}
 {{- $_ := set $spec "credentials" . -}}
 {{- $_ := set $record "bloodraven.shipstream.io/isolation" (pick (include "mysql-group.isolation" $ | fromYaml) "accounts" "certificates" | toJson) -}}

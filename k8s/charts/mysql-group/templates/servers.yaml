@@ -43,6 +43,9 @@ spec:
       annotations:
         # Only of the files that this pod reads, so that adding a site restarts no other.
         checksum/config: {{ print (include "mysql-group.sharedFiles" $) (include "mysql-group.siteFiles" (dict "root" $ "site" $site)) | sha256sum | quote }}
+        # Part of the pod, so that a server keeps its settings until its pod is replaced.
+        bloodraven.shipstream.io/my.cnf: |
+          {{- include "mysql-group.optionFile" $ | nindent 10 }}
         {{- with $.Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -70,7 +73,17 @@ spec:
         - name: start
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
-          command: [/bin/sh, /etc/mysql-start/start.sh]
+          command:
+            - /bin/sh
+            - -ec
+            # Init containers run again after a reboot of the node, when the ConfigMap may have changed.
+            - |
+              if [ ! -e /etc/mysql-start/.complete ]; then
+                cd /etc/mysql-start-source
+                for file in start.sh *; do dd if="$file" of="/etc/mysql-start/$file" conv=fsync status=none; done
+                : > /etc/mysql-start/.complete
+              fi
+              exec /bin/sh /etc/mysql-start/start.sh
           env: &environment
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: GROUP_MARK, value: "{{ $.Release.Namespace }}/{{ include "mysql-group.group" $ }}"}
@@ -99,19 +112,10 @@ spec:
             capabilities:
               drop: [ALL]
           resources: {{- toYaml $resources | nindent 12 }}
-          volumeMounts: &mysql
-            - {name: data, mountPath: /var/lib/mysql, subPath: mysql}
-            - {name: run, mountPath: /run/mysqld, subPath: mysqld}
-            - {name: run, mountPath: /run/start, subPath: start}
-            - {name: temporary, mountPath: /tmp}
-            - {name: start, mountPath: /etc/mysql-start, readOnly: true}
-            - {name: accounts, mountPath: /etc/mysql-accounts, readOnly: true}
-            - {name: controllers, mountPath: /etc/mysql-controllers, readOnly: true}
-            - {name: mysql-certificate, mountPath: /etc/mysql-certificate, readOnly: true}
-            - {name: mysql-ca, mountPath: /etc/bloodraven/mysql-ca, readOnly: true}
-            {{- with $.Values.mysql.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          volumeMounts:
+            - {name: start-source, mountPath: /etc/mysql-start-source, readOnly: true}
+            - {name: start, mountPath: /etc/mysql-start}
+            {{- include "mysql-group.serverMounts" $ | nindent 12 }}
         {{- if $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
           # The sidecar stops after mysqld, sees it exit and releases the write lease, so another site can take over
@@ -122,11 +126,11 @@ spec:
         - name: mysql
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
-          command: [/bin/sh, /etc/mysql-start/start.sh, {{ if include "mysql-group.rewinds" $ }}/bin/sh, /etc/mysql-start/rewind.sh, {{ end }}mysqld]
+          command: [/bin/sh, /etc/mysql-start/start.sh, /bin/sh, /etc/mysql-start/settings.sh, {{ if include "mysql-group.rewinds" $ }}/bin/sh, /etc/mysql-start/rewind.sh, {{ end }}mysqld]
           args:
             - --defaults-file=/etc/mysql-start/my.cnf
-            {{- with include "mysql-group.bufferPoolSize" (dict "resources" $resources "settings" (list $.Values.mysql.settings $site.settings)) }}
-            - --innodb-buffer-pool-size={{ . }}
+            {{- range include "mysql-group.sizes" (dict "resources" $resources "storage" $.Values.mysql.storage "settings" (list $.Values.mysql.settings $site.settings)) | fromYamlArray }}
+            - {{ . }}
             {{- end }}
             {{- range $name, $value := $site.settings }}
             {{- /* Kubernetes would expand $(NAME). */}}
@@ -148,8 +152,8 @@ spec:
                 command:
                   - /bin/sh
                   - -c
-                  # Waits 2 s for the sidecar to write into the file, and then a minute for it to remove the file.
-                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 60 ]; do sleep 1; done; rm -f "$0"'
+                  # Waits 2 s for the sidecar to write into the file, and then 65 s for it to move or fence the primary and remove the file.
+                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done; rm -f "$0"'
                   - /run/mysqld/prestop
           # No liveness probe: only the sidecar may kill the server. An access-denied response also counts as ready.
           readinessProbe:
@@ -163,7 +167,10 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          volumeMounts: *mysql
+          volumeMounts:
+            - {name: start, mountPath: /etc/mysql-start, readOnly: true}
+            - {name: data, mountPath: /var/lib/mysql-start, subPath: start}
+            {{- include "mysql-group.serverMounts" $ | nindent 12 }}
         {{- if not $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
           # An ordinary container is stopped together with mysqld, so it must wait too.
@@ -185,8 +192,18 @@ spec:
           emptyDir: {medium: Memory}
         - name: temporary
           emptyDir: {}
+        # On disk, so that it survives a reboot.
         - name: start
-          configMap: {name: "{{ $fullname }}"}
+          emptyDir: {}
+        - name: start-source
+          projected:
+            sources:
+              # Optional, because a pod that has its copy must start even after a downgrade has deleted the ConfigMap.
+              - configMap: {name: "servers-{{ include "mysql-group.group" $ }}", optional: true}
+              - downwardAPI:
+                  items:
+                    - path: my.cnf
+                      fieldRef: {fieldPath: "metadata.annotations['bloodraven.shipstream.io/my.cnf']"}
         - name: accounts
           secret: {secretName: {{ include "mysql-group.accountsSecret" $ | quote }}, defaultMode: 0440}
         - name: sidecar-account

@@ -6,38 +6,42 @@
     {{- include "mysql-group.file" (dict "root" . "path" "files/guard.sql") | nindent 4 }}
   rewind.sh: |-
     {{- include "mysql-group.file" (dict "root" . "path" "files/rewind.sh") | nindent 4 }}
-  my.cnf: |
-    [mysqld]
-    datadir = /var/lib/mysql
-    socket = /run/mysqld/mysqld.sock
-    pid_file = /run/mysqld/mysqld.pid
-    secure_file_priv = NULL
-    mysqlx = OFF
-    # Reverse DNS lookups of pod addresses are not reliable.
-    skip_name_resolve = ON
-    host_cache_size = 0
-    ssl_ca = /etc/bloodraven/mysql-ca/ca.crt
-    ssl_cert = /etc/mysql-certificate/tls.crt
-    ssl_key = /etc/mysql-certificate/tls.key
-    # Every server starts read-only. Only a controller makes it writable.
-    super_read_only = ON
-    event_scheduler = ON
-    gtid_mode = ON
-    enforce_gtid_consistency = ON
-    log_bin = binlog
-    log_replica_updates = ON
-    # A site keeps its server_id when its volume is replaced or restored, and must not skip the transactions that it once
-    # committed. GTIDs prevent replication loops.
-    replicate_same_server_id = ON
-    relay_log_recovery = ON
-    replica_preserve_commit_order = ON
-    replica_net_timeout = 10
-    sync_binlog = 1
-    innodb_flush_log_at_trx_commit = 1
-    plugin_load_add = semisync_source.so;semisync_replica.so;mysql_clone.so
-    {{- range $name, $value := .Values.mysql.settings }}
-    {{ $name }} = {{ include "mysql-group.scalar" $value }}
-    {{- end }}
+  settings.sh: |-
+    {{- include "mysql-group.file" (dict "root" . "path" "files/settings.sh") | nindent 4 }}
+{{- end }}
+{{- /* mysqld's option file. */ -}}
+{{- define "mysql-group.optionFile" -}}
+[mysqld]
+datadir = /var/lib/mysql
+socket = /run/mysqld/mysqld.sock
+pid_file = /run/mysqld/mysqld.pid
+secure_file_priv = NULL
+mysqlx = OFF
+# Reverse DNS lookups of pod addresses are not reliable.
+skip_name_resolve = ON
+host_cache_size = 0
+ssl_ca = /etc/bloodraven/mysql-ca/ca.crt
+ssl_cert = /etc/mysql-certificate/tls.crt
+ssl_key = /etc/mysql-certificate/tls.key
+# Every server starts read-only. Only a controller makes it writable.
+super_read_only = ON
+event_scheduler = ON
+gtid_mode = ON
+enforce_gtid_consistency = ON
+log_bin = binlog
+log_replica_updates = ON
+# A site keeps its server_id when its volume is replaced or restored, and must not skip the transactions that it once
+# committed. GTIDs prevent replication loops.
+replicate_same_server_id = ON
+relay_log_recovery = ON
+replica_preserve_commit_order = ON
+replica_net_timeout = 10
+sync_binlog = 1
+innodb_flush_log_at_trx_commit = 1
+plugin_load_add = semisync_source.so;semisync_replica.so;mysql_clone.so
+{{- range $name, $value := .Values.mysql.settings }}
+{{ $name }} = {{ include "mysql-group.scalar" $value }}
+{{- end }}
 {{- end }}
 {{- /* One site's files. Takes a dict of `root` and `site`. */ -}}
 {{- define "mysql-group.siteFiles" }}
@@ -59,14 +63,46 @@
     authority = "/etc/bloodraven/sidecar/ca.crt"
     state-dir = "/var/lib/bloodraven"
 {{- end }}
+{{- define "mysql-group.allFiles" }}
+  {{- include "mysql-group.sharedFiles" . }}
+  {{- range .Values.sites }}
+  {{- include "mysql-group.siteFiles" (dict "root" $ "site" .) }}
+  {{- end }}
+{{- end }}
 {{- $fullname := include "mysql-group.fullname" . -}}
+# A pod copies these files once, so an upgrade does not change what its containers restart with.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: "servers-{{ include "mysql-group.group" . }}"
+  labels: {{- include "mysql-group.labels" . | nindent 4 }}
+data:
+  {{- include "mysql-group.allFiles" . }}
+{{- /*
+The pods of release 0.3.0 and earlier read the ConfigMap mysql-<group> at each start, so it keeps its content until they are
+replaced. Argo CD cannot look for them, and would prune it, so it is also rendered for an installation with existing Secrets.
+*/}}
+{{- $isMounted := false }}
+{{- range .Values.sites }}
+{{- range dig "spec" "volumes" (list) (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%s-0" $fullname .name)) }}
+{{- if eq ((.configMap).name | toString) $fullname }}{{ $isMounted = true }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if or $isMounted (and .Release.IsInstall (.Values.accounts).existingSecret) }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $fullname | quote }}
   labels: {{- include "mysql-group.labels" . | nindent 4 }}
 data:
-  {{- include "mysql-group.sharedFiles" . }}
-  {{- range .Values.sites }}
-  {{- include "mysql-group.siteFiles" (dict "root" $ "site" .) }}
+  {{- with (lookup "v1" "ConfigMap" .Release.Namespace $fullname).data }}
+  {{- range $name, $content := . }}
+  {{ $name | quote }}: {{ $content | toJson }}
   {{- end }}
+  {{- else }}
+  {{- include "mysql-group.allFiles" . }}
+  my.cnf: |
+    {{- include "mysql-group.optionFile" . | nindent 4 }}
+  {{- end }}
+{{- end }}

@@ -40,6 +40,16 @@ spec:
           spec:
             description: The desired state of a group of MySQL sites, one of which is the primary.
             properties:
+              binaryLogs:
+                description: The purge of binary logs.
+                properties:
+                  autoPurge:
+                    default: false
+                    description: |-
+                      Whether each sidecar purges its server's oldest binary logs when the volume is filling up. Logs that a site or the
+                      archive needs go last. The `mysql-group` chart enables this.
+                    type: boolean
+                type: object
               cloneTimeout:
                 default: 1h0m0s
                 description: The timeout for recloning a site from another site.
@@ -618,6 +628,15 @@ spec:
                   archive:
                     description: The contents of the bucket.
                     properties:
+                      completeTime:
+                        description: The time up to which every transaction is archived.
+                        format: date-time
+                        type: string
+                      gtidSet:
+                        description: >-
+                          The transactions that are archived. Sidecars keep the binary logs that have
+                          others.
+                        type: string
                       lastBackupTime:
                         description: The time of the latest base backup.
                         format: date-time
@@ -1697,6 +1716,44 @@ spec:
                   - site
                   type: object
                 type: array
+              operations:
+                description: Summaries of the last five rewinds, clones and restores, newest first.
+                items:
+                  description: The summary of a rewind, a clone or a restore.
+                  properties:
+                    completionTime:
+                      description: When a clone or a restore ended.
+                      format: date-time
+                      type: string
+                    failoverRunID:
+                      description: >-
+                        The emergency failover whose unacknowledged transactions the operation
+                        discarded.
+                      format: uuid
+                      type: string
+                    kind:
+                      description: "`Rewind`, `AutomaticClone`, `Reclone` or `Restore`."
+                      type: string
+                    message:
+                      description: A human-readable message.
+                      type: string
+                    outcome:
+                      description: "`Succeeded`, `Failed`, or `Unknown` if its end was not seen. Absent while it is in progress."
+                      type: string
+                    site:
+                      description: The site whose data was changed. Absent for a restore, which changes every site.
+                      type: string
+                    startTime:
+                      description: >-
+                        When the operation began. For a rewind, when the site was first seen to
+                        replicate again.
+                      format: date-time
+                      type: string
+                  required:
+                  - kind
+                  - startTime
+                  type: object
+                type: array
               plannedFailover:
                 description: The latest planned failover.
                 properties:
@@ -2384,6 +2441,11 @@ spec:
                     description: A server has the restored data only if it has the GTID `<marker>:1`.
                     format: uuid
                     type: string
+                  reservedGtid:
+                    description: |-
+                      The sites' own GTIDs that the restore discards. The restored servers count them as purged, so that they are never
+                      assigned again.
+                    type: string
                   startTime:
                     description: When the replacement began.
                     format: date-time
@@ -2482,6 +2544,9 @@ spec:
                           code:
                             description: The kind of problem, in CamelCase. Later releases may add codes.
                             type: string
+                          gtidSet:
+                            description: "For `DiscardedTransactions`: their GTIDs."
+                            type: string
                           message:
                             description: The problem, the evidence and the fix.
                             type: string
@@ -2531,7 +2596,7 @@ spec:
                         could be discarded.
                       properties:
                         gtidSet:
-                          description: The transactions. The server uses these GTIDs again when it is next promoted.
+                          description: The transactions.
                           type: string
                         path:
                           description: The binary log file that has them, in the sidecar's container.
@@ -2539,6 +2604,18 @@ spec:
                         runID:
                           description: The emergency failover that replaced the primary.
                           format: uuid
+                          type: string
+                        serverStartTime:
+                          description: >-
+                            When the server last started, if that was after it had logged the last
+                            transaction that the group has kept.
+                          format: date-time
+                          type: string
+                        unfencedShutdownTime:
+                          description: >-
+                            When the server was shut down, if its clients may still have waited for these
+                            commits. A shutdown confirms them.
+                          format: date-time
                           type: string
                         verifiedGtid:
                           description: >-
@@ -2701,6 +2778,15 @@ spec:
                 - target
                 - time
                 type: object
+              unverifiedAckers:
+                description: |-
+                  The sites that may acknowledge commits without being told to: those that have not been seen with
+                  `rpl_semi_sync_replica_enabled=OFF` since `semiSync` was first written, or have turned it on themselves. An emergency
+                  failover waits for these and for `semiSync.ackers`, or for every site if the field is absent, unless they are excluded.
+                items:
+                  description: The name of a site, from `spec.sites[].name`.
+                  type: string
+                type: array
             type: object
             x-kubernetes-map-type: atomic
         required:

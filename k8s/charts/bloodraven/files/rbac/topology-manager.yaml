@@ -24,7 +24,7 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-  # Transfers and revokes the write lease. Notices renewals and releases of the write lease without polling.
+  # Transfers and revokes the write lease, and stores the problems with the sites' data. Notices renewals and releases of the write lease without polling.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, patch, list, watch]
