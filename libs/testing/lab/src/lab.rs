@@ -14,6 +14,7 @@ use crate::manifests;
 use crate::options::{CacheImplementation, LabOptions};
 use crate::plan;
 use crate::ports;
+use crate::power;
 use crate::process::{self, ExitCell, POLL_INTERVAL, ProcessId, ProcessName, ProcessSpec, ProcessState};
 use crate::servers::mysql_setup::{LocalServer, Source};
 use crate::servers::{knot, kube, mysql, nats, s3, valkey};
@@ -118,8 +119,16 @@ impl Lab {
     /// `SecretInLog` if any log contains one of the lab's passwords or a private key. The lab is still removed.
     pub fn down(mut self) -> Result<(), LabError> {
         self.owned = false;
-        let checked = crate::leaks::check_logs(&self.dir, self.credentials());
+        let checked = self.check_logs();
         self.tear_down().and(checked)
+    }
+
+    /// Searches all logs for the lab's passwords and for private keys.
+    ///
+    /// # Errors
+    /// `SecretInLog`, or `Io` if a log cannot be read.
+    pub fn check_logs(&self) -> Result<(), LabError> {
+        crate::leaks::check_logs(&self.dir, self.credentials())
     }
 
     /// The lab's name.
@@ -301,7 +310,11 @@ impl Lab {
         let template = run_blocking(|| Ok(mysql_template()?)).await?;
         try_join_all(self.state.mysql.iter().map(async |node| {
             let (own_node, own_template) = (node.clone(), template.clone());
-            run_blocking(move || mysql::unpack_data(&own_node, &own_template)).await?;
+            run_blocking(move || {
+                power::create_volume(&own_node)?;
+                mysql::unpack_data(&own_node, &own_template)
+            })
+            .await?;
             let name = ProcessName::mysql(&node.site);
             self.launch(&name)?;
             self.await_ready(&name).await?;
@@ -414,6 +427,7 @@ impl Lab {
 
     fn tear_down(&self) -> Result<(), LabError> {
         process::kill_all(&self.state.processes)?;
+        self.state.mysql.iter().for_each(power::detach_volume);
         files::remove_all(&self.dir)?;
         ports::release(&self.dir);
         Ok(())

@@ -34,6 +34,7 @@
 //! process.
 
 mod access;
+mod binlog_reader;
 mod control;
 mod error;
 mod faults;
@@ -46,6 +47,7 @@ mod manifests;
 mod options;
 mod plan;
 mod ports;
+mod power;
 mod process;
 mod proxy;
 mod servers;
@@ -57,6 +59,7 @@ mod wall_clock;
 mod writer;
 
 pub use access::MysqlAccount;
+pub use binlog_reader::BinlogReader;
 pub use bloodraven_server_binaries::{
     InstallError, KUBE_ASSETS_VARIABLE, MYSQL_VARIABLE, Part, Progress, SYSTEM_PACKAGES, SilentProgress, cache_dir,
     faketime_library, install, kubectl, valkey_client,

@@ -89,6 +89,8 @@ pub struct LabOptions {
     pub s3: bool,
     /// Keeps the lab's files in the cache directory instead of in memory.
     pub on_disk: bool,
+    /// Gives each MySQL server a file system of its own, for [`crate::Lab::lose_power`].
+    pub power_losses: bool,
     /// The sites, starting with the initial primary.
     pub sites: Vec<SiteOptions>,
     /// Enables MySQL's Performance Schema, which costs 150 MB per server.
@@ -136,6 +138,7 @@ impl Default for LabOptions {
             knot: false,
             s3: false,
             on_disk: false,
+            power_losses: false,
             sites: vec![
                 SiteOptions::new("iad", SiteRole::PrimaryCandidate),
                 SiteOptions::new("pdx", SiteRole::PrimaryCandidate),

@@ -136,6 +136,19 @@ pub fn install_mysql_lts(progress: &dyn Progress) -> Result<PathBuf, InstallErro
     Ok(mysql_lts::Series::CHART.root())
 }
 
+/// Installs the name service module `myhostname` unless it is already installed, and returns its path.
+///
+/// # Errors
+/// The error of the step that failed.
+pub fn install_myhostname(progress: &dyn Progress) -> Result<PathBuf, InstallError> {
+    let _lock = lock(Part::Mysql, progress)?;
+    let module = Part::Mysql.dir().join("libnss_myhostname.so.2");
+    if !module.is_file() {
+        package_file::MYHOSTNAME.install(&module, progress)?;
+    }
+    Ok(module)
+}
+
 /// Installs one part unless it is already installed. Call [`check_tools`] first to check the prerequisites.
 ///
 /// # Errors

@@ -39,6 +39,18 @@ pub(crate) const FAKETIME: PackageFile = PackageFile {
     },
 };
 
+/// systemd's name service module, which the official MySQL image has.
+pub(crate) const MYHOSTNAME: PackageFile = PackageFile {
+    part: Part::Mysql,
+    suite: "bookworm",
+    package: "libnss-myhostname",
+    file: if cfg!(target_arch = "aarch64") {
+        "usr/lib/aarch64-linux-gnu/libnss_myhostname.so.2"
+    } else {
+        "usr/lib/x86_64-linux-gnu/libnss_myhostname.so.2"
+    },
+};
+
 impl PackageFile {
     /// Downloads the package and moves the file to `target`.
     pub(crate) fn install(&self, target: &Path, progress: &dyn Progress) -> Result<(), InstallError> {

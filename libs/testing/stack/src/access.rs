@@ -6,8 +6,9 @@ use std::process::Output;
 use std::time::Duration;
 
 use bloodraven_lab::{LabError, TimedOut, kubectl};
+use bloodraven_types::RunId;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::{Group, RunId};
+use bloodraven_types::latest::Group;
 
 use crate::error::StackError;
 use crate::group::FailoverRequest;
@@ -37,6 +38,7 @@ impl Stack {
         let status = self
             .wait_until("an active site", ACTIVE_SITE_TIMEOUT, known)
             .await?
+            .base
             .status;
         let site = status.last_failover.map(|last| last.target).or(status.active_site);
         site.map(|site| site.to_string()).ok_or_else(|| {

@@ -1,7 +1,7 @@
 //! Kills, pauses and starts controllers, and reads their logs and admin endpoints.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
 
 use futures::future::try_join_all;
@@ -137,16 +137,16 @@ impl Stack {
             .collect()
     }
 
-    /// All errors logged by the controllers, the archiver and the sidecars.
+    /// All errors that the components have logged.
     #[must_use]
     pub fn errors(&self) -> Vec<LogLine> {
-        Component::ALL
-            .iter()
-            .chain(&[Component::Backup])
-            .flat_map(|program| self.logs(*program))
-            .chain(self.all_sidecar_logs())
-            .filter(LogLine::is_error)
-            .collect()
+        self.log_check.errors()
+    }
+
+    pub(crate) fn log_files(&self) -> Vec<(Component, PathBuf)> {
+        let (processes, sidecars) = (self.lock(), self.sidecar_slots());
+        let slots = processes.values().flatten().chain(sidecars.values());
+        slots.map(|slot| (slot.plan.program, slot.plan.log.clone())).collect()
     }
 
     /// Checks that no controller has exited unexpectedly.

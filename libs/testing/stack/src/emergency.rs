@@ -7,7 +7,8 @@ use bloodraven_lab::{TimedOut, Wait};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, RunId, SiteName, SiteState};
 use serde::Serialize;
 
 use crate::error::StackError;
@@ -84,18 +85,17 @@ impl Stack {
                 .iter()
                 .find(|site| active.is_some_and(|active| active.as_str() == site.name));
             let healthy = group.status.sites.iter().all(|site| site.semi_sync_problem.is_none());
-            let is_delayed = |name: &str| {
-                group
-                    .status
-                    .sites
-                    .iter()
-                    .any(|site| site.name == name && site.source_delay_seconds > 0)
+            let may_be_excluded = |name: &str| {
+                group.status.sites.iter().any(|site| {
+                    site.name == name
+                        && (site.source_delay_seconds > 0 || site.state == bloodraven_types::SiteState::Unreachable)
+                })
             };
             let may_acknowledge = group
                 .spec
                 .sites
                 .iter()
-                .filter(|site| site.role.may_acknowledge() && !is_delayed(site.name.as_str()));
+                .filter(|site| site.role.may_acknowledge() && !may_be_excluded(site.name.as_str()));
             group.status.semi_sync.as_ref().is_some_and(|status| {
                 let server = status.in_force.map(|seen| seen.server_uuid);
                 healthy

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
 use bloodraven_lab::{Lab, MysqlNode, SiteRole, TimedOut};
 use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
-use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{PlannedFailover, RunId, SiteName};
 use futures::StreamExt;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
@@ -97,7 +98,7 @@ impl GroupObject {
     pub async fn read(&self) -> Result<Group, StackError> {
         let object = self.api.get(&self.name).await;
         let object = object.map_err(|error| StackError::kube(format!("reading group {}", self.name), error))?;
-        Ok(object.read()?)
+        Ok(object.read_latest()?)
     }
 
     /// Sets an annotation.
@@ -126,7 +127,7 @@ impl GroupObject {
         while let Ok(Some(event)) = tokio::time::timeout(limit.saturating_sub(started.elapsed()), events.next()).await {
             match event {
                 Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => {
-                    let group = object.read()?;
+                    let group = object.read_latest()?;
                     if holds(&group) {
                         return Ok(group);
                     }

@@ -38,6 +38,7 @@ mod gate;
 mod group;
 mod ledger;
 mod lines;
+mod log_check;
 mod logs;
 mod network;
 mod options;

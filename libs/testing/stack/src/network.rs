@@ -82,6 +82,12 @@ impl Network {
             .apply(outbound.chain([rule_to_relays(inbound, LinkFault::Cut)]))
     }
 
+    /// Applies a fault to the connections that a site's sidecar opens.
+    pub fn disturb_sidecar(&self, site: &str, fault: LinkFault) -> LinkHandle {
+        self.relays
+            .apply([rule_from_caller(lines::configuration_name(site), fault)])
+    }
+
     /// Cuts only the connections by which other servers replicate from a site.
     pub fn cut_replicas_of(&self, source: &str) -> LinkHandle {
         self.disturb_replicas_of(source, LinkFault::Cut)

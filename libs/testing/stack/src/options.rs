@@ -14,8 +14,8 @@ use crate::storage::Storage;
 /// The Secret with the caches' password.
 pub(crate) const CACHE_SECRET: &str = "orders-cache";
 
-/// The components and settings of a stack. Fields are public to allow
-/// `StackOptions { group: …, ..StackOptions::new("x") }`.
+/// The components and settings of a stack. The default is what the README recommends: sidecars, the write lease, `SemiSync`
+/// and `rejoin: Automatic`. Fields are public to allow `StackOptions { group: …, ..StackOptions::new("x") }`.
 #[derive(Clone, Debug)]
 pub struct StackOptions {
     /// The servers. MySQL, NATS and the API server must be enabled.
@@ -50,6 +50,8 @@ pub struct StackOptions {
     pub gates: bool,
     /// Whether each controller has its own least-privilege NATS user and reads its passwords from files.
     pub own_users: bool,
+    /// Whether dropping the stack panics if a log has an error or a secret.
+    pub is_test: bool,
     /// The components' log filter.
     pub log_filter: String,
     /// The directory of the binaries. Defaults to cargo's target directory.
@@ -68,10 +70,25 @@ impl StackOptions {
         })
     }
 
-    /// Options for a test. `hint` identifies the lab in `lab status`.
+    /// Options for a benchmark or a soak test. `hint` identifies the lab in `lab status`.
+    #[must_use]
+    pub fn for_tool(hint: &str) -> Self {
+        Self::from_lab(LabOptions::for_test(hint).with_mysql().with_nats().with_kube())
+    }
+
+    /// Options for a test, with one NATS server. `hint` identifies the lab in `lab status`.
     #[must_use]
     pub fn for_test(hint: &str) -> Self {
-        Self::from_lab(LabOptions::for_test(hint).with_mysql().with_nats().with_kube())
+        let mut options = Self::for_tool(hint);
+        (options.is_test, options.lab.single_nats) = (true, true);
+        options
+    }
+
+    /// Runs three NATS servers, for a test of the bus.
+    #[must_use]
+    pub const fn with_nats_cluster(mut self) -> Self {
+        self.lab.single_nats = false;
+        self
     }
 
     /// Adds a cache server to every site and enables the group's cache with these planned failover settings.
@@ -83,10 +100,13 @@ impl StackOptions {
         self.with_spec("dragonfly", cache)
     }
 
-    /// Sets a field of the group's spec.
+    /// Sets a field of the group's spec. An object keeps the fields that `value` does not have.
     #[must_use]
     pub fn with_spec(mut self, field: &str, value: Value) -> Self {
-        self.spec.insert(field.to_owned(), value);
+        match (self.spec.entry(field).or_insert(Value::Null), value) {
+            (Value::Object(known), Value::Object(fields)) => known.extend(fields),
+            (known, value) => *known = value,
+        }
         self
     }
 
@@ -119,34 +139,36 @@ impl StackOptions {
         self
     }
 
-    /// Adds a sidecar to each server and enables the write lease.
+    /// Leaves out the sidecars, the guards and the write lease, and uses `Async` and `rejoin: Manual`.
     #[must_use]
-    pub fn with_sidecars(mut self) -> Self {
-        self.sidecars = true;
-        self.lab.guarded = true;
-        self.spec.insert("writeLease".to_owned(), json!({ "enabled": true }));
+    pub fn without_sidecars(mut self) -> Self {
+        (self.sidecars, self.lab.guarded) = (false, false);
+        self.with_spec("writeLease", json!({ "enabled": false }))
+            .with_async()
+            .with_manual_rejoin()
+    }
+
+    /// Keeps the default `failoverCooldown`.
+    #[must_use]
+    pub fn with_cooldown(mut self) -> Self {
+        self.spec.remove("failoverCooldown");
         self
     }
 
-    /// Adds a sidecar to each server and leaves all group settings at their defaults.
+    /// Lets commits complete before another site has received them.
     #[must_use]
-    pub fn with_defaults(self) -> Self {
-        let mut options = self.with_sidecars();
-        options.spec.remove("failoverCooldown");
-        options.spec.remove("writeLease");
-        options
+    pub fn with_async(mut self) -> Self {
+        self.spec.remove("durability");
+        self
     }
 
-    /// Enables semi-synchronous replication: each commit waits until another site has received it.
+    /// Leaves rewinds and reclones to an administrator.
     #[must_use]
-    pub fn with_semi_sync(self) -> Self {
-        self.with_spec("durability", json!("SemiSync"))
-    }
-
-    /// Lets sites rejoin without an administrator. Restart a server with [`crate::Stack::start_server`] to have it rewound.
-    #[must_use]
-    pub fn with_automatic_rejoin(self) -> Self {
-        self.with_spec("replication", json!({ "rejoin": "Automatic" }))
+    pub fn with_manual_rejoin(mut self) -> Self {
+        if let Some(Value::Object(replication)) = self.spec.get_mut("replication") {
+            replication.remove("rejoin");
+        }
+        self
     }
 
     /// Routes the first site's traffic, except from applications, through links that can be cut.
@@ -188,9 +210,10 @@ impl StackOptions {
         let mut spec = serde_json::Map::new();
         spec.insert("failoverCooldown".to_owned(), json!("0s"));
         spec.insert("dns".to_owned(), json!({ "hostname": "orders.example.com" }));
-        spec.insert("writeLease".to_owned(), json!({ "enabled": false }));
+        spec.insert("durability".to_owned(), json!("SemiSync"));
+        spec.insert("replication".to_owned(), json!({ "rejoin": "Automatic" }));
         Self {
-            lab,
+            lab: LabOptions { guarded: true, ..lab },
             namespace: "default".to_owned(),
             group: "orders".to_owned(),
             spec,
@@ -200,12 +223,13 @@ impl StackOptions {
             network: false,
             clocks: false,
             programs: Component::ALL.to_vec(),
-            sidecars: false,
+            sidecars: true,
             storage: None,
             settings: Vec::new(),
             api_faults: false,
             gates: false,
             own_users: false,
+            is_test: false,
             log_filter: "info".to_owned(),
             binary_dir: None,
             checkout: None,

@@ -70,6 +70,16 @@ impl Stack {
         Ok(server_uuid)
     }
 
+    /// Kills a site's sidecar and server, and discards what they have not synced. Both stay stopped.
+    ///
+    /// # Errors
+    /// If the sidecar is not running; otherwise as [`Lab::lose_power`](bloodraven_lab::Lab::lose_power).
+    pub async fn lose_power(&self, site: &str) -> Result<(), StackError> {
+        // A sidecar that saw its server exit would release the lease.
+        self.kill_sidecar(site).await?;
+        Ok(self.lab.lose_power(site).await?)
+    }
+
     /// The command that runs `rewind.sh` for a site, without starting its server.
     ///
     /// # Errors
@@ -150,11 +160,6 @@ impl Stack {
             .unwrap_or_default()
     }
 
-    pub(crate) fn all_sidecar_logs(&self) -> Vec<LogLine> {
-        let sites: Vec<String> = self.sidecar_slots().keys().cloned().collect();
-        sites.iter().flat_map(|site| self.sidecar_logs(site)).collect()
-    }
-
     /// Creates the stack's CA and the controllers' certificate.
     pub(crate) fn create_certificates(&self) -> Result<(), StackError> {
         certificates::create_ca(&self.keys())?;
@@ -186,7 +191,9 @@ impl Stack {
     }
 
     fn sidecar_state_dir(&self, site: &str) -> PathBuf {
-        self.dir.join(format!("sidecar-{site}"))
+        // In the chart, it shares the server's volume.
+        let volume = self.lab.site(site).ok().and_then(|node| node.volume());
+        volume.unwrap_or(&self.dir).join(format!("sidecar-{site}"))
     }
 
     fn sidecar_name(&self, site: &str) -> String {
@@ -318,7 +325,7 @@ impl Stack {
         process.map(|process| process.signal(signal)).ok_or_else(not_running)
     }
 
-    fn sidecar_slots(&self) -> MutexGuard<'_, BTreeMap<String, Slot>> {
+    pub(crate) fn sidecar_slots(&self) -> MutexGuard<'_, BTreeMap<String, Slot>> {
         self.sidecars.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

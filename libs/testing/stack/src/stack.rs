@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use bloodraven_bus::Connection;
 use bloodraven_lab::{Account, HttpFaultProxy, Lab, ServiceProxy, TimedOut};
+use bloodraven_types::GroupKey;
 use bloodraven_types::cache::CachePhase;
-use bloodraven_types::{Group, GroupKey};
+use bloodraven_types::latest::Group;
 use futures::future::{join_all, try_join_all};
 
 use crate::error::StackError;
@@ -17,6 +18,7 @@ use crate::files;
 use crate::gate::Gate;
 use crate::group::GroupObject;
 use crate::lines::SiteLinks;
+use crate::log_check::LogCheck;
 use crate::logs::LogLine;
 use crate::network::Network;
 use crate::options::StackOptions;
@@ -39,10 +41,11 @@ pub const CONTROLLERS: &str = "controllers";
 /// The simulated host whose wall clock the first site's sidecar uses.
 pub const FIRST_SIDECAR: &str = "first-sidecar";
 
-/// A running stack. Dropping it stops everything.
+/// A running stack. Dropping it stops everything, and fails a test whose logs have an error or a secret.
 #[derive(Debug)]
 pub struct Stack {
-    // Declared first so that the controllers are dropped before the servers. Otherwise they would log errors.
+    // Fields are dropped in this order. The controllers would log errors without their servers.
+    pub(crate) log_check: LogCheck,
     pub(crate) processes: Mutex<BTreeMap<Component, Vec<Slot>>>,
     /// Keyed by site.
     pub(crate) sidecars: Mutex<BTreeMap<String, Slot>>,
@@ -118,6 +121,7 @@ impl Stack {
         std::fs::create_dir_all(&dir).map_err(|source| StackError::io("create", &dir, source))?;
         let key = GroupKey::new(options.namespace.clone(), options.group.clone());
         let mut stack = Self {
+            log_check: LogCheck::default(),
             processes: Mutex::default(),
             sidecars: Mutex::default(),
             proxy,
@@ -145,6 +149,8 @@ impl Stack {
             check_built(&stack.binary_dir.join(Component::Sidecar.name()))?;
             stack.plan_sidecars(&options)?;
         }
+        stack.log_check.logs = stack.log_files();
+        stack.log_check.unchecked = options.is_test.then(|| Lab::attach_to(stack.lab.dir())).transpose()?;
         Ok(stack)
     }
 
@@ -154,10 +160,23 @@ impl Stack {
     /// # Errors
     /// As [`Stack::up`].
     pub async fn start_components(&self) -> Result<(), StackError> {
+        self.start_components_except(&[]).await
+    }
+
+    /// Like [`Stack::start_components`], but leaves some to [`Stack::start`].
+    ///
+    /// # Errors
+    /// As [`Stack::up`].
+    pub async fn start_components_except(&self, later: &[Component]) -> Result<(), StackError> {
         if self.start_sidecars().await? {
             self.lab.make_first_writable().await?;
         }
-        let programs: BTreeSet<Component> = self.lock().keys().copied().collect();
+        let programs: BTreeSet<Component> = self
+            .lock()
+            .keys()
+            .copied()
+            .filter(|program| !later.contains(program))
+            .collect();
         try_join_all(programs.iter().map(|program| self.start(*program))).await?;
         if programs.contains(&Component::TopologyManager) && programs.contains(&Component::Publisher) {
             self.wait_for_first_primary().await?;
@@ -257,7 +276,8 @@ impl Stack {
     ///
     /// # Errors
     /// As [`Stack::down`].
-    pub async fn down_ignoring(self, expected: impl Fn(&LogLine) -> bool) -> Result<(), StackError> {
+    pub async fn down_ignoring(mut self, expected: impl Fn(&LogLine) -> bool) -> Result<(), StackError> {
+        self.log_check.unchecked = None;
         let running: Vec<Component> = Component::ALL
             .into_iter()
             .chain([Component::Backup])

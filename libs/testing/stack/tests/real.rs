@@ -21,7 +21,7 @@ fn text(bytes: &[u8]) -> String {
 async fn a_group_is_created_and_annotated() {
     let options = StackOptions {
         programs: Vec::new(),
-        ..StackOptions::for_test("stack")
+        ..StackOptions::for_test("stack").without_sidecars()
     };
     let stack = Stack::up(options).await.unwrap();
     let group = stack.read_group().await.unwrap();
@@ -83,7 +83,7 @@ async fn a_group_is_created_and_annotated() {
         text(&asked.stdout)
     );
     let key = bloodraven_types::annotation::PLANNED_FAILOVER;
-    let pending = |group: &bloodraven_types::Group| group.annotation(key) == Some("pdx:maxLagWait=30s");
+    let pending = |group: &bloodraven_types::latest::Group| group.annotation(key) == Some("pdx:maxLagWait=30s");
     stack
         .wait_until("the request", Duration::from_secs(5), pending)
         .await
@@ -108,7 +108,7 @@ async fn a_group_is_created_and_annotated() {
 async fn a_timed_out_wait_reports_the_last_state() {
     let options = StackOptions {
         programs: Vec::new(),
-        ..StackOptions::for_test("wait")
+        ..StackOptions::for_test("wait").without_sidecars()
     };
     let stack = Stack::up(options).await.unwrap();
     let error = stack
@@ -122,4 +122,23 @@ async fn a_timed_out_wait_reports_the_last_state() {
         "{message}"
     );
     stack.down().await.unwrap();
+}
+
+/// A test that only drops its stack still fails on a logged error and on a logged password.
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_a_stack_checks_its_logs() {
+    let stack = Stack::provision(StackOptions::for_test("dropped")).await.unwrap();
+    let password = &stack.lab().credentials().app.password;
+    let line = serde_json::json!({ "level": "INFO", "msg": password });
+    std::fs::write(
+        stack.dir().join("bloodraven-fencer-0.log"),
+        format!("panicked\n{line}\n"),
+    )
+    .unwrap();
+    let panic = tokio::spawn(async move { drop(stack) }).await.unwrap_err().into_panic();
+    let message: &String = panic.downcast_ref().unwrap();
+    assert!(
+        message.contains("panicked") && message.contains("fencer-0.log"),
+        "{message}"
+    );
 }

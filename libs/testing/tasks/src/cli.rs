@@ -66,7 +66,7 @@ pub enum Task {
     /// Inject the faults in `chaos/scenarios` into a group in containers, and verify the writes acknowledged to
     /// clients. Requires root, except for `soak`.
     Chaos(Chaos),
-    /// Print which tenth of the long tests this commit runs, such as `3/10`. `.ci/run` uses it to rotate steps.
+    /// Print which tenth of the long tests `.ci/run` selects for this commit, such as `3/10`.
     #[command(hide = true)]
     Part,
     /// Print the table of results that tests on real servers wrote to a directory. Called by `test`.
@@ -202,12 +202,11 @@ pub struct Test {
     /// Run only this level. Can be repeated.
     #[arg(long, value_enum)]
     pub level: Vec<Level>,
-    /// Run all long tests: every component killed and frozen in every phase, every emergency failover, every simulation
-    /// run. Takes about two hours. By default a tenth of them runs, rotating with each commit. Tests selected by name
-    /// run in full, except for the kill and freeze matrix and the request interleavings.
+    /// Run every test on real servers, every simulation run and every mutant. By default, real servers run one test of each
+    /// main job, or all that match the filter.
     #[arg(long)]
     pub all: bool,
-    /// Run this tenth of the long tests instead of the one that the commit selects.
+    /// Add the adapters' tests on real servers, and this tenth of the full-stack tests, simulation runs and mutants.
     #[arg(long, value_name = "1..10", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=10))]
     pub part: Option<u64>,
     /// Use `cargo test` even if cargo-nextest is installed.

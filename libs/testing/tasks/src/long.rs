@@ -1,5 +1,4 @@
-//! Selects the long tests to run: all of them, or a tenth that rotates so that ten consecutive commits cover all. A
-//! shallow clone has no commit count, so the commit time is used instead.
+//! Selects the long tests to run: none, all, or a tenth. CI rotates the tenths, so that ten consecutive commits cover all.
 
 use std::fmt;
 use std::path::Path;
@@ -10,12 +9,14 @@ use crate::Workspace;
 /// The number of parts that the long tests are split into.
 const PARTS: u64 = 10;
 
-/// The environment variable that selects the part of a test matrix to run: `3/10`, or `all`.
+/// The environment variable that tells tests the selection: `none`, `3/10` or `all`.
 pub const PART_VARIABLE: &str = "BLOODRAVEN_PART";
 
 /// The selection of long tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LongTests {
+    /// Only the quick tests, which are the same for every commit.
+    None,
     /// Everything.
     All,
     /// One part, from 1 to 10.
@@ -23,26 +24,23 @@ pub enum LongTests {
 }
 
 impl LongTests {
-    /// Returns the selection from the command line: all, the given part, or by default the commit's part.
+    /// The part that CI runs for the checked-out commit.
     #[must_use]
-    pub fn select(workspace: &Workspace, all: bool, part: Option<u64>) -> Self {
-        match (all, part) {
-            (true, _) => Self::All,
-            (false, Some(part)) => Self::Part(part),
-            (false, None) => Self::Part(commit_number(workspace.root()).unwrap_or_default() % PARTS + 1),
-        }
+    pub fn of_commit(workspace: &Workspace) -> Self {
+        Self::Part(commit_number(workspace.root()).unwrap_or_default() % PARTS + 1)
     }
 
-    /// Whether the item at index `place` is selected. Adjacent items take similar time, so they go to different parts.
+    /// Whether the long test of this name is selected.
     #[must_use]
-    pub fn has(self, place: u64) -> bool {
-        self == Self::All || self == Self::Part(place % PARTS + 1)
+    pub fn has(self, name: &str) -> bool {
+        self == Self::All || self == Self::Part(part_of(name))
     }
 
     /// Returns this part's share of `0..whole`.
     #[must_use]
     pub fn of(self, whole: u64) -> std::ops::Range<u64> {
         match self {
+            Self::None => 0..0,
             Self::All => 0..whole,
             Self::Part(part) => whole * (part - 1) / PARTS..whole * part / PARTS,
         }
@@ -52,10 +50,18 @@ impl LongTests {
 impl fmt::Display for LongTests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::None => f.write_str("none"),
             Self::All => f.write_str("all"),
             Self::Part(part) => write!(f, "{part}/{PARTS}"),
         }
     }
+}
+
+/// The part of a test. It depends only on the name, so that a new test does not move the others.
+fn part_of(name: &str) -> u64 {
+    // FNV-1a, because the standard library's hashers may change with the compiler. Its low bits are weak.
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    (name.bytes().fold(0xcbf2_9ce4_8422_2325, mix) >> 32) % PARTS + 1
 }
 
 /// Returns the commit count of `HEAD`, or its commit time in a shallow clone. Returns `None` without Git, such as in an

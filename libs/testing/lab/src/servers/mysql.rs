@@ -10,6 +10,7 @@ use crate::files;
 use crate::install::{ExtractedTree, Part, mysql_folders, run};
 use crate::options::{LabOptions, SiteOptions};
 use crate::ports::PortPlan;
+use crate::power;
 use crate::process::{ProcessName, ProcessSpec};
 use crate::state::MysqlNode;
 
@@ -37,7 +38,11 @@ pub(crate) fn plan(
         server_uuid: random_uuid()?,
         server_id,
         socket: dir.join("mysqld.sock"),
-        data_dir: dir.join("data"),
+        data_dir: if options.power_losses {
+            dir.join(power::MOUNT_POINT).join("data")
+        } else {
+            dir.join("data")
+        },
         config_file: dir.join("my.cnf"),
         log: dir.join("mysqld.log"),
     };
@@ -114,10 +119,8 @@ pub(crate) fn unpack_data(node: &MysqlNode, template: &Path) -> Result<(), LabEr
         .arg(template);
     run(&format!("mysql-{}", node.site), &mut tar)?;
     let identity = format!("[auto]\nserver-uuid={}\n", node.server_uuid);
-    Ok(files::write_private(
-        &node.data_dir.join("auto.cnf"),
-        identity.as_bytes(),
-    )?)
+    files::write_private(&node.data_dir.join("auto.cnf"), identity.as_bytes())?;
+    power::sync_volume(node)
 }
 
 /// A server's configuration: GTID replication, read-only at startup, small buffers and full durability.

@@ -242,7 +242,8 @@ fn account_statements(credentials: &Credentials) -> Vec<String> {
         format!("CREATE DATABASE IF NOT EXISTS {CONTROLLER_SCHEMA}"),
         format!("GRANT {CONTROLLER_PRIVILEGES} ON *.* TO '{controller}'@'%'"),
         // The server chooses the name, because an init file is written before its version is known.
-        "SET @privilege = IF(@@version LIKE '8.0.%', 'SET_USER_ID', 'SET_ANY_DEFINER')".to_owned(),
+        "SET @privilege = IF(@@version LIKE '8.0.%', 'SET_USER_ID', 'SET_ANY_DEFINER, TRANSACTION_GTID_TAG')"
+            .to_owned(),
         format!("SET @statement = CONCAT('GRANT ', @privilege, ' ON *.* TO `{controller}`@`%`')"),
         "PREPARE grant_definer FROM @statement".to_owned(),
         "EXECUTE grant_definer".to_owned(),

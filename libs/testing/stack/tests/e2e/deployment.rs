@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::{FailoverRequest, Stack, StackOptions};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{Group, Outcome, Phase, WaitReason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, WaitReason};
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 
@@ -94,7 +95,7 @@ async fn expect_success(stack: &Stack, asked: &FailoverRequest) -> TestResult<Gr
 async fn claims_and_holds_are_mutually_exclusive() -> TestResult {
     let options = StackOptions {
         programs: Vec::new(),
-        ..StackOptions::for_test("claims")
+        ..StackOptions::for_test("claims").without_sidecars()
     };
     let stack = Stack::up(options).await?;
     patch_status(&stack, serde_json::json!({ "activeSite": "iad" })).await?;
@@ -123,7 +124,7 @@ async fn claims_and_holds_are_mutually_exclusive() -> TestResult {
     )
     .await?;
     assert_eq!(code, Some(0), "{output}");
-    let claim = stack.read_group().await?.status.claim.ok_or("no claim")?;
+    let claim = stack.read_group().await?.base.status.claim.ok_or("no claim")?;
     assert_eq!((claim.epoch.get(), claim.kind, claim.holder), (1, None, None));
 
     for said_first in ["holding default/orders", "renewed the hold of default/orders"] {
@@ -172,7 +173,7 @@ async fn claims_and_holds_are_mutually_exclusive() -> TestResult {
 /// Requests complete after holds and claims end, and despite maximum-size inputs.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_complete_despite_holds_and_large_inputs() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("deployment")).await?;
+    let stack = Stack::up(StackOptions::for_test("deployment").without_sidecars()).await?;
     a_deferred_run_starts_once_it_is_unblocked(&stack).await?;
     stack.wait_until_settled().await?;
     sizes::large_inputs_stay_within_the_memory_limit(&stack).await?;
@@ -233,7 +234,7 @@ async fn a_deferred_run_starts_once_it_is_unblocked(stack: &Stack) -> TestResult
             reason == Some(WaitReason::UpdateInFlight)
         })
         .await?;
-    let kind = stack.read_group().await?.status.claim.and_then(|claim| claim.kind);
+    let kind = stack.read_group().await?.base.status.claim.and_then(|claim| claim.kind);
     assert_eq!(kind, Some(ClaimKind::Update));
     // Renew the claim with a short TTL and let it expire.
     let (code, output) = run_as_claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
@@ -256,7 +257,7 @@ async fn assert_not_renewed(stack: &Stack, arguments: &[&str], cause: &str) -> T
 /// spec: PF-ADM-07, PF-TOP-07
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_hold_is_not_renewed() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("revocation")).await?;
+    let stack = Stack::up(StackOptions::for_test("revocation").without_sidecars()).await?;
     hold_when_stable(&stack).await?;
     patch_status(&stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
     wait_for_event(&stack, "DeploymentLeaseRevoked", "the primary has changed").await?;

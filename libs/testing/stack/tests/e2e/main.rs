@@ -23,6 +23,7 @@ mod rejoin;
 mod replicas;
 mod shared_cluster;
 mod sizes;
+mod sql;
 mod support;
 mod tls;
 mod topology;

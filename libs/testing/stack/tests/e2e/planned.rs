@@ -12,7 +12,8 @@ use crate::support::{TestResult, verify_ledger, wait_for_run};
 /// spec: PF-REQ-01, PF-REQ-10, PF-FEN-02, PF-PRO-01, PF-PUB-01, SB-01, X-PERF-01
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_and_failback_under_load() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("there-and-back")).await?;
+    let stack = Stack::up(StackOptions::for_test("there-and-back").with_nats_cluster()).await?;
+    stack.wait_until_settled().await?;
     let ledger = stack.start_ledger().await?;
     for (target, source) in [("pdx", "iad"), ("iad", "pdx")] {
         let asked = stack.request_failover(target).await?;

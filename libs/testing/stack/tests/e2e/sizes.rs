@@ -35,7 +35,7 @@ pub(crate) async fn large_inputs_stay_within_the_memory_limit(stack: &Stack) -> 
     }
     fail_over_to(stack, "iad").await?;
 
-    let mut conditions = serde_json::to_value(stack.read_group().await?.status.conditions)?;
+    let mut conditions = serde_json::to_value(stack.read_group().await?.base.status.conditions)?;
     conditions
         .as_array_mut()
         .ok_or("no list")?

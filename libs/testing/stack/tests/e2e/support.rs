@@ -9,7 +9,8 @@ use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState};
 use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, LogLine, RunningLedger, Stack};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteState, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, SiteState, Timestamp};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 use serde_json::Value;
@@ -195,7 +196,7 @@ pub(crate) async fn after_admission(
 /// The state of the latest run in one line, for the message of a failed test.
 async fn describe_run(stack: &Stack) -> String {
     let group = stack.read_group().await;
-    match group.as_ref().map(Group::run) {
+    match group.as_ref().map(|group| group.run()) {
         Ok(Some(run)) => format!("the run is in {}: {:?}, {:?}", run.phase, run.admission, run.result),
         Ok(None) => "there is no run".to_owned(),
         Err(error) => format!("the group cannot be read: {error}"),

@@ -41,7 +41,7 @@ pub(crate) fn make_certificates() -> TestResult<TempDir> {
 async fn start_tls_stack(keys: &Path, hint: &str, configured: bool) -> TestResult<Stack> {
     let file = |name: &str| keys.join(name).display().to_string();
     let (authority, certificate, key) = (file("ca.pem"), file("cert.pem"), file("key.pem"));
-    let mut options = StackOptions::for_test(hint);
+    let mut options = StackOptions::for_test(hint).without_sidecars();
     options.lab.mysqld_config = vec![
         format!("ssl_ca={authority}"),
         format!("ssl_cert={certificate}"),

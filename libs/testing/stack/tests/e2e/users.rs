@@ -85,7 +85,13 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
 /// A dry run, a failover, a password rotation and a failback succeed with no NATS permission violation and no restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_and_failback_with_a_password_rotation() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("own-users").with_own_users()).await?;
+    let stack = Stack::up(
+        StackOptions::for_test("own-users")
+            .with_nats_cluster()
+            .without_sidecars()
+            .with_own_users(),
+    )
+    .await?;
     let dry_run = format!("{DRY_RUN}=pdx:id=one");
     stack
         .kubectl(["annotate", "mysqlfailovergroup", "orders", &dry_run])
@@ -95,7 +101,7 @@ async fn failover_and_failback_with_a_password_rotation() -> TestResult {
             group.status.planned_failover_dry_run.is_some()
         })
         .await?;
-    let answer = group.status.planned_failover_dry_run.ok_or("no answer")?;
+    let answer = group.base.status.planned_failover_dry_run.ok_or("no answer")?;
     // Every controller has responded to the permission check.
     assert!(answer.would_start(), "{answer:#?}");
     fail_over_to(&stack, "pdx").await?;

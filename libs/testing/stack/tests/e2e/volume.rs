@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::fleet::fixture::TestResult;
+use bloodraven_stack::Stack;
+
+use crate::fleet::fixture::{TestResult, mysqld};
 
 /// Unmounted when it is dropped.
 pub(crate) struct Volume(tempfile::TempDir);
@@ -25,6 +27,21 @@ impl Volume {
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
+    }
+
+    /// Moves a site's data directory to this volume.
+    pub(crate) async fn take_data_of(&self, stack: &Stack, site: &str) -> TestResult {
+        let (data, moved) = (&stack.lab().site(site)?.data_dir, self.path(site));
+        stack.lab().stop(&mysqld(site)).await?;
+        assert!(Command::new("mv").args([data, &moved]).status()?.success());
+        std::os::unix::fs::symlink(moved, data)?;
+        stack.lab().start(&mysqld(site)).await?;
+        Ok(())
+    }
+
+    pub(crate) fn free_mebibytes(&self) -> TestResult<u64> {
+        let volume = nix::sys::statvfs::statvfs(self.0.path())?;
+        Ok((volume.blocks_available() * volume.fragment_size()) >> 20)
     }
 
     /// Resizes the file system, so that this much space is free.

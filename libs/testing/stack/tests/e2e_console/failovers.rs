@@ -14,10 +14,7 @@ const STARVED_OUTAGE_MS: u64 = 1_500;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium or Chrome: set BLOODRAVEN_CHROME to its path"]
 async fn browser_follows_failovers() -> TestResult {
-    let options = StackOptions::for_test("console")
-        .with_sidecars()
-        .with_semi_sync()
-        .with_gates();
+    let options = StackOptions::for_test("console").with_manual_rejoin().with_gates();
     let stack = Stack::up(options.with_cache(CacheImplementation::Valkey, json!({}))).await?;
     let mut page = Browser::start().await?;
     let mut console = Plugin::start(&stack, &["ui"])?;

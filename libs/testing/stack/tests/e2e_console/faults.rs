@@ -13,7 +13,7 @@ use crate::{Plugin, TestResult, kubectl};
 #[ignore = "needs Chromium or Chrome: set BLOODRAVEN_CHROME to its path"]
 async fn browser_shows_faults() -> TestResult {
     // Without sidecars or an earlier failover, nothing resolves the split brain.
-    let stack = Stack::up(StackOptions::for_test("console-faults")).await?;
+    let stack = Stack::up(StackOptions::for_test("console-faults").without_sidecars()).await?;
     let mut page = Browser::start().await?;
     a_viewer_of_one_namespace_cannot_act(&stack, &mut page).await?;
     let mut console = Plugin::start(&stack, &["ui", "orders"])?;
@@ -79,8 +79,7 @@ async fn browser_shows_faults() -> TestResult {
     drop(console);
     page.wait_for_text("#problem", &["the plugin does not respond"]).await?;
     page.close().await?;
-    // The controllers rightly log errors about these faults.
-    stack.down_ignoring(|_| true).await?;
+    stack.down().await?;
     Ok(())
 }
 

@@ -5,8 +5,8 @@ use std::time::Instant;
 use bloodraven_lab::Wait;
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::Group;
 use bloodraven_types::enums::ReclonePhase;
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::browser::Browser;
@@ -16,7 +16,7 @@ const INSERT: &str = "INSERT INTO app.orders () VALUES ()";
 
 /// Starts a group with one table, and shows its page once it is ready to fail over.
 async fn start(options: StackOptions) -> TestResult<(Stack, Browser, Plugin)> {
-    let stack = Box::pin(Stack::up(options.with_sidecars())).await?;
+    let stack = Box::pin(Stack::up(options)).await?;
     stack.wait_until_settled().await?;
     sql(
         &stack,
@@ -57,7 +57,12 @@ async fn assert_prints(stack: &Stack, command: &str, code: i32, texts: &[&str]) 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium or Chrome: set BLOODRAVEN_CHROME to its path"]
 async fn browser_names_a_dead_promoter() -> TestResult {
-    let (stack, mut page, _console) = start(StackOptions::for_test("console-promoter")).await?;
+    let (stack, mut page, _console) = start(
+        StackOptions::for_test("console-promoter")
+            .with_async()
+            .with_manual_rejoin(),
+    )
+    .await?;
     stack.kill(Component::Promoter).await?;
     page.wait_for_text("#health", &["Cannot fail over"]).await?;
     page.wait_for_text("#readiness", &["not ready", "bloodraven-promoter"])
@@ -117,7 +122,7 @@ async fn browser_names_a_dead_promoter() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium or Chrome: set BLOODRAVEN_CHROME to its path"]
 async fn browser_sees_an_outage_without_controllers() -> TestResult {
-    let mut options = StackOptions::for_test("console-outage").with_semi_sync();
+    let mut options = StackOptions::for_test("console-outage").with_manual_rejoin();
     // It has the replicas' last contact with the primary.
     options.lab.performance_schema = true;
     let (stack, mut page, _console) = start(options).await?;
@@ -214,7 +219,12 @@ async fn confirm(page: &mut Browser, site: &str, verb: &str, texts: &[&str]) -> 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium or Chrome: set BLOODRAVEN_CHROME to its path"]
 async fn browser_acts_on_sites() -> TestResult {
-    let (stack, mut page, _console) = start(StackOptions::for_test("console-sites")).await?;
+    let (stack, mut page, _console) = start(
+        StackOptions::for_test("console-sites")
+            .with_async()
+            .with_manual_rejoin(),
+    )
+    .await?;
     confirm(&mut page, "pdx", "Pause", &["not repaired, promoted"]).await?;
     page.wait_for_text("#readiness", &["not ready", "Paused"]).await?;
     confirm(&mut page, "pdx", "Resume", &["start the replication of pdx"]).await?;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Component, FailoverRequest, Stack, StackOptions};
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason};
 use serde_json::{Value, json};
 
 use crate::api_faults::fixture::{assert_failed_over, wait_until_settled};
@@ -28,7 +29,7 @@ const UNFENCE: [&str; 2] = ["SET GLOBAL super_read_only = OFF", "SET GLOBAL read
 /// spec: PF-CLM-08
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_group_inherits_nothing() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("made-anew").with_gates()).await?;
+    let stack = Stack::up(StackOptions::for_test("recreated").without_sidecars().with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     wait_until_settled(&stack).await?;
     let asked = request_with_delayed_target(&stack, "pdx").await?;
@@ -83,7 +84,7 @@ async fn a_recreated_group_inherits_nothing() -> TestResult {
 /// spec: PF-CLM-07
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_a_site_from_the_spec_ends_the_run() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("taken-out").with_gates()).await?;
+    let stack = Stack::up(StackOptions::for_test("taken-out").without_sidecars().with_gates()).await?;
     allow_site_removal(&stack).await?;
     let ledger = stack.start_ledger().await?;
     for gone in ["pdx", "iad"] {

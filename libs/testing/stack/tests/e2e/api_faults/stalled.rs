@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
 use bloodraven_stack::{Component, FailoverRequest, LogLine, Stack, StackOptions};
 use bloodraven_types::annotation::{STALL_SINCE, TERMINAL};
+use bloodraven_types::latest::Group;
 use bloodraven_types::marker::TerminalMarker;
-use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, Warning};
+use bloodraven_types::{Outcome, PlannedFailover, Reason, Warning};
 
 use crate::api_faults::ambiguous;
 use crate::api_faults::fixture::{RunWrite, assert_failed_over, wait_until_settled};
@@ -33,7 +34,13 @@ const STALLED_MESSAGE: &str = "planned failover: status stalled; ended the run w
 /// spec: PF-DUR-03, PF-DUR-04, PF-DUR-07, PF-HEA-01, PF-HEA-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_cannot_be_recorded_ends_by_its_marker() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("stalled").with_gates().with_api_faults()).await?;
+    let stack = Stack::up(
+        StackOptions::for_test("stalled")
+            .without_sidecars()
+            .with_gates()
+            .with_api_faults(),
+    )
+    .await?;
     let ledger = stack.start_ledger().await?;
     wait_until_settled(&stack).await?;
     let (asked, fence) = request_and_hold_before_fence(&stack, "pdx").await?;
@@ -63,7 +70,12 @@ async fn a_run_that_cannot_be_recorded_ends_by_its_marker() -> TestResult {
 /// A run succeeds even if its status writes are lost or, after the promotion, rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_and_refused_writes_change_no_outcome() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("lost-writes").with_api_faults()).await?;
+    let stack = Stack::up(
+        StackOptions::for_test("lost-writes")
+            .without_sidecars()
+            .with_api_faults(),
+    )
+    .await?;
     ambiguous::an_ambiguous_write_changes_no_outcome(&stack).await?;
     a_released_run_that_cannot_be_recorded_ends_soon(&stack).await?;
     stack.down_ignoring(is_stall_message).await?;
@@ -92,6 +104,7 @@ async fn a_released_run_that_cannot_be_recorded_ends_soon(stack: &Stack) -> Test
     let last = stack
         .read_group()
         .await?
+        .base
         .status
         .last_failover
         .ok_or("no failover on the status")?;

@@ -10,7 +10,13 @@ use crate::fleet::fixture::{IAD, ORD, PDX, TestResult, as_root, catch_up, option
 /// An account gets exactly the access that it has or had, even if partial revokes were enabled after the base backup.
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_revokes_are_merged() -> TestResult {
-    let stack = start(options("revokes").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        options("revokes")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     for site in [IAD, PDX, ORD] {
         as_root(&stack, site, &["SET PERSIST partial_revokes = ON"]).await?;
     }
@@ -40,7 +46,12 @@ async fn partial_revokes_are_merged() -> TestResult {
 /// If the primary has lost its volume, the current accounts come from a replica. A component that is left out is named.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_primary_does_not_supply_the_accounts() -> TestResult {
-    let stack = start(StackOptions::for_test("empty-primary").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        StackOptions::for_test("empty-primary")
+            .without_sidecars()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     let change_replicas = async |verb| -> TestResult {
         let change = format!("{verb} COMPONENT 'file://component_log_sink_json'");
         for site in [PDX, ORD] {

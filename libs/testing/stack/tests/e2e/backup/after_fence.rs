@@ -26,7 +26,12 @@ async fn hold_restore_at_fence(stack: &Stack, request: RestoreRequest) -> TestRe
 /// A restore that could not be undone needs consent. Its refusal after the fence leaves a writer, even without a write lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
-    let stack = start(StackOptions::for_test("restore-unarchived").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        StackOptions::for_test("restore-unarchived")
+            .without_sidecars()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 5).await?;
     let request = make_mistake(&stack, IAD, "DELETE FROM app.orders").await?;
@@ -61,7 +66,10 @@ async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
 
 /// Returns a fenced group with seven rows and no archiver, and the restore's ID.
 async fn lose_worker_after_fence(hint: &str) -> TestResult<(Stack, String)> {
-    let mut options = options(hint).with_backup(Storage::Directory);
+    let mut options = options(hint)
+        .with_async()
+        .with_manual_rejoin()
+        .with_backup(Storage::Directory);
     options.lab = options.lab.with_api("batch/v1");
     let stack = start(options).await?;
     stack.wait_until_archived().await?;
@@ -125,7 +133,12 @@ async fn a_restore_without_a_pod_releases_its_claim() -> TestResult {
 /// Without a write lease, a restore does not fence a primary that errant transactions would keep read-only.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_irreversible_fence_is_left_to_the_administrator() -> TestResult {
-    let stack = start(StackOptions::for_test("restore-errant").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        StackOptions::for_test("restore-errant")
+            .without_sidecars()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     insert(&stack, IAD, 5).await?;
     stack.wait_until_archived().await?;
     let errant =

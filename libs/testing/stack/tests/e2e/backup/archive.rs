@@ -1,5 +1,7 @@
 //! The archive follows the group's history, and a replay reproduces it exactly.
 
+use std::time::Duration;
+
 use bloodraven_stack::{Component, Stack, Storage};
 use bloodraven_types::backup::{OperationKind, RestoreRequest};
 use mysql_async::prelude::Queryable as _;
@@ -19,7 +21,13 @@ const UPDATE: &str = "UPDATE app.orders SET n = (n * 31 + id) % 1000003";
 /// primary's `server_id`. A target beyond the logs is refused instead of awaited.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replay_stops_exactly_at_its_target() -> TestResult {
-    let stack = start(options("replay").with_backup(Storage::S3)).await?;
+    let stack = start(
+        options("replay")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(Storage::S3),
+    )
+    .await?;
     insert(&stack, IAD, 5).await?;
     write_unusual_transactions(&stack).await?;
     let (earlier, time) = (Contents::of(&stack, IAD).await?, now().inner().to_string());
@@ -107,7 +115,7 @@ async fn write_unusual_transactions(stack: &Stack) -> TestResult {
 /// An archived commit that was never acknowledged is not replayed, although its GTID was used again while the archiver was down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discarded_tail_is_kept_but_not_replayed() -> TestResult {
-    let options = options("tail").with_semi_sync().with_automatic_rejoin().with_network();
+    let options = options("tail").with_network();
     let stack = start(options.with_backup(Storage::Directory)).await?;
     insert(&stack, IAD, 3).await?;
     stack.wait_until_archived().await?;
@@ -146,7 +154,13 @@ async fn a_discarded_tail_is_kept_but_not_replayed() -> TestResult {
 /// and closed by a new backup, and across which nothing is restored.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_triggers_a_backup() -> TestResult {
-    let stack = start(options("gap").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        options("gap")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     write_and_purge(&stack, &[IAD]).await?;
     let before_gap = (
         stack.wait_until_archived().await?.to_string(),
@@ -194,7 +208,13 @@ async fn write_and_purge(stack: &Stack, sites: &[&str]) -> TestResult<String> {
 /// continued the history.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_or_reset_log_is_not_continued() -> TestResult {
-    let stack = start(options("bad-log").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        options("bad-log")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     stack.kill(Component::Backup).await?;
     as_root(
         &stack,
@@ -226,17 +246,7 @@ async fn a_corrupt_or_reset_log_is_not_continued() -> TestResult {
     for replica in [PDX, ORD] {
         stack.lab().kill(&mysqld(replica)).await?;
     }
-    let is_recent = stack.lab().mysql(IAD).await?.server_version() >= (8, 2, 0);
-    as_root(
-        &stack,
-        IAD,
-        &[if is_recent {
-            "RESET BINARY LOGS AND GTIDS"
-        } else {
-            "RESET MASTER"
-        }],
-    )
-    .await?;
+    reset_binary_logs(&stack).await?;
     insert(&stack, IAD, 50).await?;
     stack.start(Component::Backup).await?;
     stack.wait_for_archiver_log(0, "Break").await?;
@@ -244,4 +254,37 @@ async fn a_corrupt_or_reset_log_is_not_continued() -> TestResult {
     assert_restores(&stack, &[], &Contents::of(&stack, IAD).await?).await?;
     assert_restores(&stack, &["--time", &before_reset.0], &before_reset.1).await?;
     Ok(stack.down().await?)
+}
+
+/// After a reset under a connected archiver, the window does not claim commits whose GTIDs only look archived.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_is_noticed_while_streaming() -> TestResult {
+    // No replica acknowledges a commit after the reset.
+    let stack = start(options("live-reset").with_async().with_backup(Storage::Directory)).await?;
+    insert(&stack, IAD, 50).await?;
+    stack.wait_until_archived().await?;
+    reset_binary_logs(&stack).await?;
+    insert(&stack, IAD, 1).await?;
+    let time = stack.wait_until_archived().await?.after(Duration::from_secs(1));
+    eventually("a later window", SCENARIO_TIMEOUT, async || {
+        Ok((stack.wait_until_archived().await? >= time).then_some(()))
+    })
+    .await?;
+    assert_restores(
+        &stack,
+        &["--time", &time.to_string()],
+        &Contents::of(&stack, IAD).await?,
+    )
+    .await?;
+    Ok(stack.down().await?)
+}
+
+async fn reset_binary_logs(stack: &Stack) -> TestResult {
+    let is_recent = stack.lab().mysql(IAD).await?.server_version() >= (8, 2, 0);
+    let statement = if is_recent {
+        "RESET BINARY LOGS AND GTIDS"
+    } else {
+        "RESET MASTER"
+    };
+    as_root(stack, IAD, &[statement]).await
 }

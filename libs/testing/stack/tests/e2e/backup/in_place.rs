@@ -1,9 +1,10 @@
 //! Restores that replace a group's data.
 
 use bloodraven_stack::{Component, PasswordFile, Stack, Storage};
+use bloodraven_types::annotation;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestoreRequest};
 use bloodraven_types::enums::{EmergencyPhase, RecoveryState};
-use bloodraven_types::{Group, annotation};
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use super::checks::PADDING;
@@ -77,16 +78,24 @@ pub(super) async fn assert_restored(stack: &Stack, sites: &[&str], rows: u64) ->
         );
     }
     assert!(events(stack, "DataLossDetected").await?.is_empty());
-    assert_eq!(group.status.emergency.and_then(|run| run.lost_gtid), None);
+    assert_eq!(group.base.status.emergency.and_then(|run| run.lost_gtid), None);
     let primary = stack.active_site().await?;
     assert_eq!(writable_sites(stack).await?, [primary.as_str()]);
     wait_for_commit(stack, &primary).await
 }
 
-/// A restore keeps rotated passwords, events and a replica's delay, and after a failover another restore undoes it.
+/// A restore keeps rotated passwords, events and a replica's delay, and reserves the GTIDs that it discards. After a failover
+/// another restore undoes it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
-    let stack = start(options("restore").with_own_users().with_backup(Storage::S3)).await?;
+    let stack = start(
+        options("restore")
+            .with_async()
+            .with_manual_rejoin()
+            .with_own_users()
+            .with_backup(Storage::S3),
+    )
+    .await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 5).await?;
     let objects = [
@@ -132,10 +141,13 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
     let id = stack.request_restore(OperationKind::Restore, request).await?;
     wait_for_message(&stack, "must wait for deployments").await?;
     insert(&stack, IAD, 2).await?;
+    let assigned = select(&stack, IAD, "@@gtid_executed").await?;
     let mut blocker = stack.lab().mysql(IAD).await?;
     blocker.query_drop("LOCK TABLES app.orders WRITE").await?;
     run(&stack, "revoke-hold orders --operation=migrate --instance=1").await?;
     let restored = stack.wait_for_success(&id).await?;
+    let reusable = format!("GTID_SUBTRACT('{assigned}', @@gtid_purged)");
+    assert_eq!(select(&stack, IAD, &reusable).await?, "");
     assert_restored(&stack, &ALL_SITES, 5).await?;
     assert_warns(&restored, "app.legacy (MyISAM) was converted");
     assert_warns(&restored, "old passwords: 'leaver'@'%'");
@@ -172,7 +184,7 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
 async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
     let stack = start(
         options("restore-kills")
-            .with_semi_sync()
+            .with_manual_rejoin()
             .with_backup(Storage::Directory),
     )
     .await?;
@@ -243,7 +255,7 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
     assert_restored(&stack, &ALL_SITES, 6).await?;
     stack.wait_until_settled().await?;
     // A slow re-assert overlaps with an emergency failover, which ends as not needed.
-    let earlier = stack.read_group().await?.status.emergency.map(|run| run.run_id);
+    let earlier = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
     stack.lab().kill(&mysqld(IAD)).await?;
     assert_eq!(
         stack.wait_for_emergency(earlier, SCENARIO_TIMEOUT).await?.lost_gtid,
@@ -267,7 +279,7 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
 async fn a_site_that_misses_a_restore_needs_a_reclone() -> TestResult {
     let stack = start(
         options("restore-paused")
-            .with_semi_sync()
+            .with_manual_rejoin()
             .with_backup(Storage::Directory),
     )
     .await?;
@@ -331,7 +343,7 @@ async fn wait_for_stuck_emergency(stack: &Stack) -> TestResult {
 async fn a_group_that_has_lost_every_volume_is_restored() -> TestResult {
     let stack = start(
         options("restore-volumes")
-            .with_semi_sync()
+            .with_manual_rejoin()
             .with_backup(Storage::Directory),
     )
     .await?;
@@ -353,11 +365,23 @@ async fn a_group_that_has_lost_every_volume_is_restored() -> TestResult {
 /// A new group with its own passwords takes an archive over, but only when the former group has stopped writing it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_group_takes_over_an_abandoned_archive() -> TestResult {
-    let former = start(options("restore-former").with_backup(Storage::Directory)).await?;
+    let former = start(
+        options("restore-former")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     insert(&former, IAD, 5).await?;
     former.wait_until_archived().await?;
     let storage = Storage::Existing(former.archive()?.clone());
-    let stack = Box::pin(Stack::up(options("restore-new").with_backup(storage))).await?;
+    let stack = Box::pin(Stack::up(
+        options("restore-new")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(storage),
+    ))
+    .await?;
     stack.wait_until_settled().await?;
     assert_restore_fails(&stack, "restore with --from").await?;
     former.stop(Component::Backup).await?;

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::{SessionWriter, Stack, StackOptions};
+use bloodraven_types::PlannedFailover;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
-use bloodraven_types::{Group, PlannedFailover};
+use bloodraven_types::latest::Group;
 use serde_json::json;
 
 use crate::support::{TestResult, eventually, wait_for_run};
@@ -22,7 +23,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn up(hint: &str, engine: CacheImplementation, policy: &str) -> TestResult<Stack> {
     println!("cache engine: {engine:?}");
     let planned = json!({ "onSyncTimeout": policy });
-    Ok(Stack::up(StackOptions::for_test(hint).with_cache(engine, planned)).await?)
+    Ok(Stack::up(
+        StackOptions::for_test(hint)
+            .without_sidecars()
+            .with_cache(engine, planned),
+    )
+    .await?)
 }
 
 async fn fail_over_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::lab::{CacheImplementation, ProcessName, ProcessState};
 use bloodraven_stack::{Component, Stack};
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
+use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Sessions, TakeoverMethod};
-use bloodraven_types::{Group, Outcome, Phase, Reason, StepState};
+use bloodraven_types::{Outcome, Phase, Reason, StepState};
 
 use super::{
     RUN_TIMEOUT, WAIT_TIMEOUT, fail_over_to, role, up, wait_for_service_target, wait_for_session_writes,
@@ -97,7 +98,7 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
     eventually("the end of the former master", WAIT_TIMEOUT, ended).await?;
     stack.lab().start(&old).await?;
     let group = wait_until_ready_at(&stack, "pdx").await?;
-    assert_eq!(group.status.dragonfly.ok_or("no cache status")?.message, "");
+    assert_eq!(group.base.status.dragonfly.ok_or("no cache status")?.message, "");
     let report = sessions.stop(&stack, "iad").await?;
     println!("{report:?}");
     assert!(report.acknowledged > 50 && report.lost() == 0, "{report:?}");

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{Part, SilentProgress, Wait, WallClock, install};
 use bloodraven_stack::{CONTROLLERS, Component, FIRST_SIDECAR, SiteLink, Stack, StackOptions};
-use bloodraven_types::Group;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyPhase;
+use bloodraven_types::latest::Group;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::ListParams;
@@ -34,7 +34,11 @@ const GUARD_FENCE_TIMEOUT: Duration = Duration::from_secs(12);
 
 fn options(hint: &str) -> TestResult<StackOptions> {
     install(&[Part::Faketime], &SilentProgress)?;
-    Ok(StackOptions::for_test(hint).with_defaults().with_clocks())
+    Ok(StackOptions::for_test(hint)
+        .with_async()
+        .with_manual_rejoin()
+        .with_cooldown()
+        .with_clocks())
 }
 
 /// Stepping the clock of the primary's sidecar an hour forward and back causes no promotion or write outage, and the

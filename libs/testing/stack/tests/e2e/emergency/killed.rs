@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, StackOptions};
+use bloodraven_types::SiteState;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, EmergencyCause};
-use bloodraven_types::{Group, SiteState};
+use bloodraven_types::latest::Group;
 
 use mysql_async::prelude::Queryable as _;
 
@@ -29,7 +30,13 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// spec: PF-TOP-01, PF-OBS-03, X-LEASE-01, SB-01. report: B40, B68, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_primary_is_replaced() -> TestResult {
-    let mut fixture = Fixture::start(StackOptions::for_test("killed").with_defaults()).await?;
+    let mut fixture = Fixture::start(
+        StackOptions::for_test("killed")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
     fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
     let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryGone, "{run:#?}");
@@ -60,7 +67,13 @@ async fn a_killed_primary_is_replaced() -> TestResult {
 /// spec: PF-TOP-01. report: B40
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_that_only_the_dr_site_has_survive() -> TestResult {
-    let mut fixture = Fixture::start(StackOptions::for_test("killed-behind").with_defaults()).await?;
+    let mut fixture = Fixture::start(
+        StackOptions::for_test("killed-behind")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
     // The topology manager would restart the receiver thread.
     let manager = fixture.stack.wait_for_leader(Component::TopologyManager).await?;
     fixture.stack.pause_replica(manager)?;

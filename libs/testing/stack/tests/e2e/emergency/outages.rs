@@ -24,7 +24,13 @@ const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 /// spec: X-LEASE-02, SB-01. report: B43, B45
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_continue_without_the_api_server() -> TestResult {
-    let fixture = Fixture::start(StackOptions::for_test("no-api-server").with_defaults()).await?;
+    let fixture = Fixture::start(
+        StackOptions::for_test("no-api-server")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
     fixture.stack.lab().kill(&ProcessName::KubeApiserver).await?;
     tokio::time::sleep(OUTAGE_DURATION).await;
     fixture.stack.lab().start(&ProcessName::KubeApiserver).await?;
@@ -35,7 +41,10 @@ async fn writes_continue_without_the_api_server() -> TestResult {
     let (stack, report) = fixture.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     assert_outage_within(&report, MAX_WRITE_GAP);
-    sidecars::a_killed_sidecar_loses_no_write(stack).await?.down().await?;
+    Box::pin(sidecars::a_killed_sidecar_loses_no_write(stack))
+        .await?
+        .down()
+        .await?;
     Ok(())
 }
 
@@ -44,7 +53,14 @@ async fn writes_continue_without_the_api_server() -> TestResult {
 /// spec: PF-TOP-01, SB-01. report: B53, B54
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_reports_that_it_waits_for_the_bus() -> TestResult {
-    let mut fixture = Fixture::start(StackOptions::for_test("no-bus").with_defaults()).await?;
+    let mut fixture = Fixture::start(
+        StackOptions::for_test("no-bus")
+            .with_nats_cluster()
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
     let stopped = Instant::now();
     for number in NATS_SERVERS {
         fixture.stack.lab().kill(&ProcessName::Nats(number)).await?;

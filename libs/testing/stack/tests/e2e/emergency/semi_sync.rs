@@ -8,7 +8,8 @@ use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{SiteLink, Stack, StackOptions};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, DivergentTail};
-use bloodraven_types::{Group, Outcome, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::emergency::fixture::{
@@ -24,7 +25,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(40);
 const MAX_PLANNED_OUTAGE: Duration = Duration::from_secs(2);
 
 fn options(hint: &str) -> StackOptions {
-    StackOptions::for_test(hint).with_defaults().with_semi_sync()
+    StackOptions::for_test(hint).with_manual_rejoin().with_cooldown()
 }
 
 /// Asserts that every acknowledged write exists under its own id and that no two servers acknowledged at once.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyWaitReason;
+use bloodraven_types::latest::Group;
 
 use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer, is_writable,
@@ -20,8 +20,14 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// An absent sidecar, on the primary or on the candidate, never results in a second writer.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_absent_sidecar_causes_no_second_writer() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("no-sidecar").with_defaults()).await?;
-    let stack = a_paused_sidecar_loses_no_write(stack).await?;
+    let stack = Stack::up(
+        StackOptions::for_test("no-sidecar")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
+    let stack = Box::pin(a_paused_sidecar_loses_no_write(stack)).await?;
     let stack = Box::pin(a_candidate_without_its_sidecar_is_waited_for(stack)).await?;
     Ok(stack.down().await?)
 }

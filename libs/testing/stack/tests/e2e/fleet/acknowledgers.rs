@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessState;
 use bloodraven_stack::{Component, Stack, StackOptions};
+use bloodraven_types::SiteState;
 use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::{Group, SiteState};
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
-use serde_json::{Value, json};
 
 use crate::fleet::fixture::*;
 use crate::support::{set_delay, writable_sites};
@@ -16,7 +16,7 @@ use crate::support::{set_delay, writable_sites};
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 
 fn semi_sync_options(hint: &str) -> StackOptions {
-    options(hint).with_semi_sync().with_network()
+    options(hint).with_manual_rejoin().with_network()
 }
 
 /// Writes 20 rows that only the DisasterRecovery site receives and acknowledges, then kills the primary.
@@ -185,17 +185,9 @@ async fn no_site_is_promoted_that_could_not_commit() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_record_every_site_may_have_acknowledged() -> TestResult {
     let stack = start(semi_sync_options("reapplied")).await?;
-    let stored = stack
-        .kubectl(["get", "mysqlfailovergroup", "orders", "--output", "json"])
-        .await?;
-    let stored: Value = serde_json::from_slice(&stored.stdout)?;
-    let manifest = json!({ "apiVersion": stored["apiVersion"], "kind": stored["kind"], "metadata": { "name": "orders" }, "spec": stored["spec"] });
-    let file = stack.dir().join("group.json");
-    std::fs::write(&file, manifest.to_string())?;
-
-    stack.kubectl(["delete", "mysqlfailovergroup", "orders"]).await?;
+    let manifest = delete_group(&stack).await?;
     lose_primary_with_target_behind(&stack).await?;
-    stack.kubectl(["apply", "--filename", &file.to_string_lossy()]).await?;
+    stack.kubectl(["apply", "--filename", &manifest]).await?;
 
     wait_for_promotion(&stack, PDX).await?;
     assert_eq!(count_rows(&stack, PDX).await?, 20);
@@ -234,7 +226,7 @@ async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
 /// A candidate that no replica could log in to is not promoted, and the conditions stay current during the wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
-    let stack = start(options("locked-account").with_semi_sync()).await?;
+    let stack = start(options("locked-account").with_manual_rejoin()).await?;
     let user = replica_status(&stack, PDX, "Source_User").await?;
     as_root(&stack, IAD, &[&format!("ALTER USER '{user}'@'%' ACCOUNT LOCK")]).await?;
     catch_up(&stack, PDX, IAD).await?;
@@ -247,7 +239,7 @@ async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
 /// A candidate that has purged transactions which its only acknowledger lacks is not promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
-    let stack = start(options("purged-candidate").with_semi_sync().with_network()).await?;
+    let stack = start(options("purged-candidate").with_manual_rejoin().with_network()).await?;
     let _behind = stack.network()?.delay_replica(ORD, FOREVER);
     insert(&stack, IAD, 3).await?;
     catch_up(&stack, PDX, IAD).await?;
@@ -256,4 +248,22 @@ async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
     stack.lab().kill(&mysqld(IAD)).await?;
 
     wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::AckersSilent, "has purged").await
+}
+
+/// A site that has skipped rows under a filter is not promoted, although the filter and the group's status are gone.
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_rows_are_remembered_without_the_status() -> TestResult {
+    let stack = start(options("kept-problems").with_manual_rejoin()).await?;
+    reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (app)").await?;
+    wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
+    insert(&stack, IAD, 1).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = ()").await?;
+    wait_for_problem(&stack, PDX, "DataMayDiffer").await?;
+
+    let manifest = delete_group(&stack).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    stack.kubectl(["apply", "--filename", &manifest]).await?;
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::IncomparableCandidates, "DataMayDiffer").await?;
+    Ok(stack.down().await?)
 }

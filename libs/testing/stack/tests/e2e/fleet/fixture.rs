@@ -5,9 +5,11 @@ use std::time::Duration;
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EmergencyFailover, Group, Outcome};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, Outcome};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
+use serde_json::{Value, json};
 
 pub(crate) use crate::one_writer::fixture::{DR_SITE as ORD, FIRST as IAD, SCENARIO_TIMEOUT, SECOND as PDX};
 pub(crate) use crate::support::{
@@ -22,7 +24,7 @@ const INSERT: &str = "INSERT INTO app.orders () VALUES ()";
 /// A commit that takes longer counts as hanging.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sidecars, guards and a lease of 5 s, without a cooldown.
+/// A lease of 5 s, without a cooldown.
 pub(crate) fn options(hint: &str) -> StackOptions {
     crate::one_writer::fixture::options(hint).with_spec("failoverCooldown", "0s".into())
 }
@@ -239,4 +241,18 @@ pub(crate) async fn assert_holds_for(
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     Ok(())
+}
+
+/// Deletes the group, and returns the path of a manifest that creates it again without its status and annotations.
+pub(crate) async fn delete_group(stack: &Stack) -> TestResult<String> {
+    let stored = stack
+        .kubectl(["get", "mysqlfailovergroup", "orders", "--output", "json"])
+        .await?;
+    let stored: Value = serde_json::from_slice(&stored.stdout)?;
+    let manifest = json!({ "apiVersion": stored.get("apiVersion"), "kind": stored.get("kind"), "metadata": { "name": "orders" }, "spec": stored.get("spec") });
+    let file = stack.dir().join("group.json");
+    std::fs::write(&file, manifest.to_string())?;
+
+    stack.kubectl(["delete", "mysqlfailovergroup", "orders"]).await?;
+    Ok(file.display().to_string())
 }

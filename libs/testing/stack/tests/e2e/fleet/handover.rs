@@ -17,7 +17,7 @@ use crate::support::wait_for_write;
 const GRACE_PERIOD: Duration = Duration::from_secs(120);
 
 fn three_candidates(hint: &str) -> StackOptions {
-    let mut options = StackOptions::for_test(hint).with_defaults();
+    let mut options = StackOptions::for_test(hint).with_manual_rejoin().with_cooldown();
     // Shows the locks of idle sessions, and is MySQL's default.
     options.lab.performance_schema = true;
     for site in &mut options.lab.sites {
@@ -42,7 +42,7 @@ async fn terminate(stack: &Stack, site: &str) -> TestResult {
 
 /// Requires that `termination` moves the primary to `target` without an emergency failover and loses no write.
 async fn assert_handover(stack: &Stack, target: &str, termination: impl Future<Output = TestResult>) -> TestResult {
-    let last_emergency = async || TestResult::Ok(stack.read_group().await?.status.emergency.map(|run| run.run_id));
+    let last_emergency = async || TestResult::Ok(stack.read_group().await?.base.status.emergency.map(|run| run.run_id));
     let before = last_emergency().await?;
     let ledger = stack.start_ledger().await?;
     wait_for_write(&ledger).await?;
@@ -79,7 +79,7 @@ async fn allow_backups(stack: &Stack) -> TestResult {
 /// remaining candidate do not prevent the handover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_and_backups_do_not_prevent_a_handover() -> TestResult {
-    let stack = start(three_candidates("handover-backup").with_semi_sync()).await?;
+    let stack = start(three_candidates("handover-backup")).await?;
     allow_backups(&stack).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (archive)").await?;
     wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
@@ -98,8 +98,12 @@ async fn a_filter_and_backups_do_not_prevent_a_handover() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_servers_and_caches_can_terminate_together() -> TestResult {
     let cache = json!({ "onSyncTimeout": "Fail" });
-    let stack =
-        start(three_candidates("handover-node").with_cache(CacheImplementation::any_dragonfly(), cache)).await?;
+    let stack = start(
+        three_candidates("handover-node")
+            .with_async()
+            .with_cache(CacheImplementation::any_dragonfly(), cache),
+    )
+    .await?;
     assert_handover(&stack, ORD, async {
         stack.lab().kill(&ProcessName::valkey(IAD)).await?;
         stack.lab().kill(&ProcessName::valkey(ORD)).await?;
@@ -112,7 +116,13 @@ async fn two_servers_and_caches_can_terminate_together() -> TestResult {
 /// In a node shutdown no pod is deleted. The hook's file still moves the primary, but a replica's does not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
-    let stack = start(StackOptions::for_test("handover-shutdown").with_defaults()).await?;
+    let stack = start(
+        StackOptions::for_test("handover-shutdown")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
     let run_hook = async |site| {
         let file = stack.lab().site(site)?.socket.with_file_name("prestop");
         std::fs::write(&file, "")?;
@@ -133,11 +143,17 @@ async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
 /// When the nodes of both candidates shut down, the primary stays where it is instead of moving back and forth.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_candidate_does_not_take_over() -> TestResult {
-    let stack = start(StackOptions::for_test("handover-both").with_defaults()).await?;
+    let stack = start(
+        StackOptions::for_test("handover-both")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown(),
+    )
+    .await?;
     for site in [PDX, IAD] {
         std::fs::write(stack.lab().site(site)?.socket.with_file_name("prestop"), "")?;
     }
-    let waits_for_target = |group: &bloodraven_types::Group| {
+    let waits_for_target = |group: &bloodraven_types::latest::Group| {
         let detail = group.run().and_then(|run| run.admission.wait_detail.as_ref());
         detail.is_some_and(|detail| detail.contains("about to be stopped"))
     };

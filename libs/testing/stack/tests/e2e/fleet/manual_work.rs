@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bloodraven_stack::Component;
+use bloodraven_types::SiteState;
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::{Group, SiteState};
+use bloodraven_types::latest::Group;
 use serde_json::json;
 
 use crate::fleet::fixture::*;
@@ -17,7 +18,13 @@ const OBSERVATION_PERIOD: Duration = Duration::from_secs(4);
 /// failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
-    let stack = start(options("until").with_spec("replication", json!({ "maxLagSeconds": 1 }))).await?;
+    let stack = start(
+        options("until")
+            .with_async()
+            .with_manual_rejoin()
+            .with_spec("replication", json!({ "maxLagSeconds": 1 })),
+    )
+    .await?;
     set_delay(&stack, ORD, 3_600).await?;
     insert(&stack, IAD, 20).await?;
     as_root(
@@ -62,7 +69,7 @@ async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
 /// replicates again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_site_is_left_alone() -> TestResult {
-    let stack = start(options("pause").with_semi_sync()).await?;
+    let stack = start(options("pause").with_manual_rejoin()).await?;
     assert_eq!(
         plugin(&stack, &["pause", "orders", IAD]).await?.0,
         Some(1),
@@ -75,7 +82,7 @@ async fn a_paused_site_is_left_alone() -> TestResult {
         "no site would acknowledge"
     );
     wait_for_site(&stack, PDX, "not serving reads", |status| !status.serves_reads).await?;
-    let is_excluded = |group: &bloodraven_types::Group| {
+    let is_excluded = |group: &bloodraven_types::latest::Group| {
         group
             .status
             .semi_sync
@@ -111,7 +118,7 @@ async fn a_paused_site_is_left_alone() -> TestResult {
 /// work.
 #[tokio::test(flavor = "multi_thread")]
 async fn pausing_a_dead_site_lets_the_group_fail_over() -> TestResult {
-    let stack = start(options("dead-site")).await?;
+    let stack = start(options("dead-site").with_async().with_manual_rejoin()).await?;
     stack.lab().kill(&mysqld(ORD)).await?;
     wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
@@ -129,7 +136,7 @@ async fn pausing_a_dead_site_lets_the_group_fail_over() -> TestResult {
 /// `accept-data` clears a remembered problem without a reclone.
 #[tokio::test(flavor = "multi_thread")]
 async fn accepted_data_needs_no_reclone() -> TestResult {
-    let stack = start(options("accept")).await?;
+    let stack = start(options("accept").with_async().with_manual_rejoin()).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (scratch)").await?;
     wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     assert_eq!(
@@ -149,7 +156,7 @@ async fn accepted_data_needs_no_reclone() -> TestResult {
 /// A target that an administrator makes writable during an emergency failover keeps no channel to the former primary.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_made_writable_by_hand_is_detached() -> TestResult {
-    let stack = start(options("by-hand")).await?;
+    let stack = start(options("by-hand").with_async().with_manual_rejoin()).await?;
     let wait_for_phase = async |phase: EmergencyPhase| {
         let is_reached = |group: &Group| group.status.emergency.as_ref().is_some_and(|run| run.phase == phase);
         stack.wait_until(phase.as_str(), SCENARIO_TIMEOUT, is_reached).await
@@ -167,7 +174,10 @@ async fn a_target_made_writable_by_hand_is_detached() -> TestResult {
     .await?;
     stack.start(Component::Promoter).await?;
     let group = wait_for_phase(EmergencyPhase::Ended).await?;
-    assert_eq!(group.status.last_failover.map(|last| last.target), Some(PDX.into()));
+    assert_eq!(
+        group.base.status.last_failover.map(|last| last.target),
+        Some(PDX.into())
+    );
     assert!(replica_source(&stack, PDX).await?.is_none());
     Ok(())
 }

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, metric};
-use bloodraven_types::Group;
 use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION};
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
@@ -34,7 +34,7 @@ async fn wait_until_lossless(stack: &Stack) -> TestResult<Condition> {
 /// controllers have only their shipped NATS permissions.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_controllers() -> TestResult {
-    let stack = start(options("ready-controllers").with_semi_sync().with_own_users()).await?;
+    let stack = start(options("ready-controllers").with_manual_rejoin().with_own_users()).await?;
     for controller in [Component::Promoter, Component::StatusWriter, Component::TopologyManager] {
         wait_until_lossless(&stack).await?;
         stack.kill(controller).await?;
@@ -63,7 +63,7 @@ async fn readiness_follows_the_controllers() -> TestResult {
 /// and its promise holds.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_sites() -> TestResult {
-    let stack = start(options("ready-sites").with_semi_sync()).await?;
+    let stack = start(options("ready-sites").with_manual_rejoin()).await?;
     let steady = wait_until_lossless(&stack).await?;
     assert_holds_for("the same condition", Duration::from_secs(5), async || {
         insert(&stack, IAD, 50).await?;
@@ -95,8 +95,12 @@ async fn readiness_follows_the_sites() -> TestResult {
     stack.lab().kill(&mysqld(ORD)).await?;
     let blocked = wait_for_readiness(&stack, "False", "AckersSilent", "ord").await?;
     assert!(!blocked.message.contains("kubectl"), "{blocked:?}");
+    run(&stack, "stability orders").await?;
+    let (code, output) = plugin(&stack, &["stability", "orders", "--strict"]).await?;
+    assert!(code == Some(1) && output.contains("if iad died now"), "{output}");
     stack.lab().start(&mysqld(ORD)).await?;
     wait_until_lossless(&stack).await?;
+    run(&stack, "stability orders --strict").await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_promotion(&stack, PDX).await?;
     wait_for_readiness(&stack, "False", "NoCandidate", "iad")
@@ -108,7 +112,7 @@ async fn readiness_follows_the_sites() -> TestResult {
 /// primary dies anyway, the history counts the outage until the first commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_accounts() -> TestResult {
-    let stack = start(options("ready-accounts").with_semi_sync()).await?;
+    let stack = start(options("ready-accounts").with_manual_rejoin()).await?;
     let user = replica_status(&stack, PDX, "Source_User").await?;
     let change = async |statements: &[&str], evidence: &str| {
         as_root(&stack, IAD, statements).await?;
@@ -166,7 +170,7 @@ async fn readiness_follows_the_accounts() -> TestResult {
 /// A primary that refuses new connections is not reported as healthy, although the probes still reach it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_at_its_connection_limit_is_reported() -> TestResult {
-    let stack = start(options("ready-full")).await?;
+    let stack = start(options("ready-full").with_async().with_manual_rejoin()).await?;
     let mut root = stack.lab().mysql(IAD).await?;
     let _session = application(&stack, IAD).await?;
     root.query_drop("SET GLOBAL max_connections = 2").await?;

@@ -8,7 +8,8 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_messages::latest::{Message, Payload};
 use bloodraven_stack::lab::{ProcessName, Wait};
 use bloodraven_stack::{Component, Gate, Stack};
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable;
 
 use crate::support::eventually;

@@ -6,8 +6,33 @@
 //!   ─► expected outcome, one run, one writable site, claim free ─► … ─► ledger verdict on all cells
 //! ```
 //!
-//! The full matrix takes an hour. `cargo xtask test` runs a tenth of it, a different one for each commit; `--all` runs
-//! every cell.
+//! Each phase is a test with a stack of its own, so that the phases wait side by side.
+
+/// Defines a module with one test for each argument of the function of that name.
+macro_rules! tests_for {
+    ($function:ident: every phase) => {
+        tests_for!($function:
+            admitting = KillPoint::Admitting,
+            fencing = KillPoint::Fencing,
+            draining = KillPoint::Draining,
+            waiting_for_lag = KillPoint::WaitingForLag,
+            promoting = KillPoint::Promoting,
+            publishing = KillPoint::Publishing,
+            rolling_back = KillPoint::RollingBack
+        );
+    };
+    ($function:ident: $($name:ident = $argument:expr),+) => {
+        mod $function {
+            use super::*;
+            $(
+                #[tokio::test(flavor = "multi_thread")]
+                async fn $name() -> Result<(), Failure> {
+                    $function($argument).await
+                }
+            )+
+        }
+    };
+}
 
 mod cell;
 mod fixture;
@@ -60,21 +85,44 @@ const MAX_ATTEMPTS: u32 = 10;
 const DOWNTIME: Duration = Duration::from_secs(3);
 /// Duration of a freeze: longer than the loss window (10 s) and the fence and rollback deadlines (30 s).
 const FREEZE_DURATION: Duration = Duration::from_secs(40);
-/// Selects the cells to run: `3/10` is the third tenth and `all` is every cell. The default is the first tenth.
-const PART_VARIABLE: &str = "BLOODRAVEN_PART";
-/// Selects the cells whose name contains this value. They run after the undisturbed ones.
+/// Selects the cells whose name contains this value.
 const ONLY_VARIABLE: &str = "BLOODRAVEN_KILL_ONLY";
 
-/// Killing any binary in any phase, or between a statement and the fact that reports it, and restarting it after zero
-/// or three seconds does not change the run's outcome.
+/// Killing any binary in any phase, and restarting it after zero or three seconds does not change the run's outcome.
 ///
 /// Each request yields one run, one writable site and no leftovers. No acknowledged write is lost or duplicated, and no
 /// two servers acknowledge at once. A restarted fencer recognizes the existing fence as the run's own, and a restarted
 /// promoter finds its target already writable.
 /// spec: PF-DUR-12, PF-FEN-01, PF-FEN-04, PF-PRO-06, PF-CLM-06, PF-RBK-01. report: B53
+async fn a_killed_binary_changes_no_outcome(point: KillPoint) -> Result<(), Failure> {
+    run_cells(
+        stack_options(),
+        kills(Component::ALL.map(|component| (component, point))),
+    )
+    .await
+}
+tests_for!(a_killed_binary_changes_no_outcome: every phase);
+
+/// A kill between a statement and the fact that reports it leads to the outcome of an undisturbed run.
+/// spec: PF-DUR-12, PF-FEN-04, PF-PRO-06
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
-    run_cells(cells()?).await
+async fn a_killed_binary_repeats_an_unreported_step() -> Result<(), Failure> {
+    let undisturbed =
+        [KillPoint::Publishing, KillPoint::RollingBack].map(|point| Cell::new(None, point, Duration::ZERO));
+    run_cells(
+        stack_options(),
+        undisturbed.into_iter().chain(kills(SPECIFIC_KILL_POINTS)),
+    )
+    .await
+}
+
+/// A kill changes no outcome while the bus has no quorum.
+/// spec: PF-DUR-12
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_binary_needs_no_bus_quorum() -> Result<(), Failure> {
+    let cells =
+        WITHOUT_QUORUM.map(|(component, point)| Cell::new(Some(component), point, Duration::ZERO).without_quorum());
+    run_cells(stack_options().with_nats_cluster(), cells).await
 }
 
 /// Freezing any binary for 40 s in any phase, past the run's deadlines, leads to an outcome that those deadlines allow.
@@ -82,14 +130,11 @@ async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
 /// The run releases its claim, and the resumed binary does nothing for a finished run. No acknowledged write is lost or
 /// duplicated, and no two servers acknowledge at once.
 /// spec: PF-DUR-12, PF-FEN-03, PF-RBK-01. report: B30
-#[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_binary_leads_to_an_allowed_outcome() -> Result<(), Failure> {
-    let every = EVERY_PHASE
-        .into_iter()
-        .flat_map(|point| Component::ALL.map(|component| (component, point)));
-    let frozen = every.map(|(component, point)| Cell::new(Some(component), point, FREEZE_DURATION).frozen());
-    run_cells(selected_cells(frozen)?).await
+async fn a_frozen_binary_leads_to_an_allowed_outcome(point: KillPoint) -> Result<(), Failure> {
+    let cells = Component::ALL.map(|component| Cell::new(Some(component), point, FREEZE_DURATION).frozen());
+    run_cells(stack_options(), cells).await
 }
+tests_for!(a_frozen_binary_leads_to_an_allowed_outcome: every phase);
 
 /// Deleting the stream in any phase, or between a statement and its fact, still yields one run with the expected
 /// outcome, one writable site and no leftovers.
@@ -102,7 +147,7 @@ async fn a_deleted_stream_loses_no_run() -> Result<(), Failure> {
         KillPoint::Restoring,
         KillPoint::Recorded,
     ]);
-    run_cells(selected_cells(points.map(Cell::deleted_stream))?).await
+    run_cells(stack_options().with_nats_cluster(), points.map(Cell::deleted_stream)).await
 }
 
 fn stack_options() -> StackOptions {
@@ -115,8 +160,12 @@ fn stack_options() -> StackOptions {
         .with_spec("plannedFailover", json!({ "drainTimeout": "20s" }))
 }
 
-async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
-    let stack = Stack::up(stack_options()).await?;
+async fn run_cells(options: StackOptions, cells: impl IntoIterator<Item = Cell>) -> Result<(), Failure> {
+    let Some(cells) = selected_cells(cells) else {
+        return Ok(());
+    };
+    let stack = Stack::up(options).await?;
+    stack.wait_until_settled().await?;
     let mut ledger_options = stack.ledger_options();
     (ledger_options.writers, ledger_options.tick) = (2, Duration::from_millis(20));
     // A frozen binary can keep the primary fenced for 40 s, and 100 rejected writes a second use a quarter of a CPU.
@@ -162,34 +211,23 @@ async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the cells in order: undisturbed baseline runs, the matrix, then the kill points of single binaries.
-fn cells() -> Result<Vec<Cell>, Failure> {
-    let at_once = Duration::ZERO;
-    let undisturbed = [KillPoint::Publishing, KillPoint::RollingBack].map(|point| Cell::new(None, point, at_once));
-    let matrix = EVERY_PHASE
+/// Each kill with an immediate restart, and with a later one.
+fn kills(points: impl IntoIterator<Item = (Component, KillPoint)>) -> impl Iterator<Item = Cell> {
+    points
         .into_iter()
-        .flat_map(|point| Component::ALL.map(|component| (component, point)));
-    let disturbed = matrix
-        .chain(SPECIFIC_KILL_POINTS)
-        .flat_map(|(component, point)| [at_once, DOWNTIME].map(|away| Cell::new(Some(component), point, away)));
-    let without_quorum =
-        WITHOUT_QUORUM.map(|(component, point)| Cell::new(Some(component), point, at_once).without_quorum());
-    let chosen = selected_cells(disturbed.chain(without_quorum))?;
-    Ok(undisturbed.into_iter().chain(chosen).collect())
+        .flat_map(|(component, point)| [Duration::ZERO, DOWNTIME].map(|away| Cell::new(Some(component), point, away)))
 }
 
-/// Returns the cells selected by name (`ONLY_VARIABLE`) or by part (`PART_VARIABLE`).
-fn selected_cells<C: ToString>(cells: impl Iterator<Item = C>) -> Result<Vec<C>, Failure> {
-    if let Ok(only) = std::env::var(ONLY_VARIABLE) {
-        return Ok(cells.filter(|cell| cell.to_string().contains(&only)).collect());
+/// `None` if [`ONLY_VARIABLE`] excludes every cell.
+fn selected_cells<C: ToString>(cells: impl IntoIterator<Item = C>) -> Option<Vec<C>> {
+    let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();
+    let cells: Vec<C> = cells
+        .into_iter()
+        .filter(|cell| cell.to_string().contains(&only))
+        .collect();
+    if cells.is_empty() {
+        println!("skipped: no cell matches {ONLY_VARIABLE}");
+        return None;
     }
-    let part = std::env::var(PART_VARIABLE).unwrap_or_else(|_| "1/10".to_owned());
-    if part == "all" {
-        return Ok(cells.collect());
-    }
-    let (number, of) = part.split_once('/').unwrap_or_default();
-    match (number.parse::<usize>(), of.parse::<usize>()) {
-        (Ok(number), Ok(of)) if (1..=of).contains(&number) => Ok(cells.skip(number - 1).step_by(of).collect()),
-        _ => Err(format!("{PART_VARIABLE} is {part:?}, which is no part like 3/10, and not all").into()),
-    }
+    Some(cells)
 }

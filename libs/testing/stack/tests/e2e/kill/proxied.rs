@@ -31,20 +31,19 @@ impl fmt::Display for Cell {
 
 /// Killing the proxy, the fencer, NATS or the API server in any phase ends neither in an endless hold nor in a lost,
 /// repeated or overlapping write, and a dead proxy does not change the run's outcome.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_killed_binary_leaves_no_proxied_client_waiting() -> Result<(), Failure> {
-    let victims = [Victim::Proxy, Victim::Fencer, Victim::Nats, Victim::ApiServer];
-    let cells = victims
-        .into_iter()
-        .flat_map(|victim| EVERY_PHASE.map(|point| Cell(victim, point)));
-    let mut options = stack_options().with_proxies(2);
-    options.lab.single_nats = true;
-    let stack = Stack::up(options).await?;
-    for cell in selected_cells(cells)? {
+async fn a_killed_binary_leaves_no_proxied_client_waiting(victim: Victim) -> Result<(), Failure> {
+    let Some(cells) = selected_cells(EVERY_PHASE.map(|point| Cell(victim, point))) else {
+        return Ok(());
+    };
+    let stack = Stack::up(stack_options().with_proxies(2)).await?;
+    stack.wait_until_settled().await?;
+    for cell in cells {
         run(&stack, &cell).await.map_err(|error| format!("{cell}: {error}"))?;
     }
     Ok(stack.down_ignoring(is_interrupted_handshake).await?)
 }
+tests_for!(a_killed_binary_leaves_no_proxied_client_waiting:
+    proxy = Victim::Proxy, fencer = Victim::Fencer, nats = Victim::Nats, api_server = Victim::ApiServer);
 
 async fn run(stack: &Stack, cell: &Cell) -> Result<(), Failure> {
     let (&Cell(victim, point), fixture) = (cell, Fixture::prepare(stack).await?);

@@ -47,7 +47,7 @@ async fn wait_for_state(stack: &Stack, site: &str, state: &str) -> TestResult {
 /// target's other readers continue. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_global_read_lock_does_not_outlast_an_emergency_failover() -> TestResult {
-    let stack = start(with_performance_schema(options("ftwrl").with_semi_sync(), true)).await?;
+    let stack = start(with_performance_schema(options("ftwrl").with_manual_rejoin(), true)).await?;
     let mut backup = lock_as_root(&stack, PDX, GLOBAL_READ_LOCK).await?;
     let mut other_backup = lock_as_root(&stack, ORD, GLOBAL_READ_LOCK).await?;
     let mut reader = application(&stack, PDX).await?;
@@ -64,7 +64,11 @@ async fn a_global_read_lock_does_not_outlast_an_emergency_failover() -> TestResu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_global_read_lock_does_not_outlast_a_planned_failover() -> TestResult {
     for is_visible in [false, true] {
-        let stack = start(with_performance_schema(options("ftwrl-plan").with_gates(), is_visible)).await?;
+        let stack = start(with_performance_schema(
+            options("ftwrl-plan").with_async().with_manual_rejoin().with_gates(),
+            is_visible,
+        ))
+        .await?;
         let (asked, fence) = request_and_hold_before_fence(&stack, PDX).await?;
         let mut backup = lock_as_root(&stack, PDX, GLOBAL_READ_LOCK).await?;
         drop(fence);
@@ -86,7 +90,11 @@ async fn a_global_read_lock_does_not_outlast_a_planned_failover() -> TestResult 
 /// A dump's lock is removed although the controllers restart before the first write. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_does_not_outlast_a_restart_of_the_controllers() -> TestResult {
-    let stack = start(with_performance_schema(options("lock-restart"), true)).await?;
+    let stack = start(with_performance_schema(
+        options("lock-restart").with_async().with_manual_rejoin(),
+        true,
+    ))
+    .await?;
     let mut dump = lock_as_root(&stack, PDX, TABLE_LOCK).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     stack.wait_for_emergency(None, SCENARIO_TIMEOUT).await?;
@@ -100,7 +108,11 @@ async fn a_lock_does_not_outlast_a_restart_of_the_controllers() -> TestResult {
 /// Locks that are taken after the promotion block writes for as long as their holders want. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_taken_on_the_new_primary_are_spared() -> TestResult {
-    let stack = start(with_performance_schema(options("new-locks"), true)).await?;
+    let stack = start(with_performance_schema(
+        options("new-locks").with_async().with_manual_rejoin(),
+        true,
+    ))
+    .await?;
     let earlier = stack.lab().mysql(PDX).await?;
     let pooled = application(&stack, PDX).await?;
     fail_over_to(&stack, PDX).await?;
@@ -130,7 +142,7 @@ async fn locks_taken_on_the_new_primary_are_spared() -> TestResult {
 async fn a_report_of_root_does_not_stop_an_emergency_failover() -> TestResult {
     for is_visible in [true, false] {
         let stack = start(with_performance_schema(
-            options("root-report").with_semi_sync(),
+            options("root-report").with_manual_rejoin(),
             is_visible,
         ))
         .await?;
@@ -153,7 +165,11 @@ async fn a_report_of_root_does_not_stop_an_emergency_failover() -> TestResult {
 /// too. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_that_holds_up_a_flush_is_killed() -> TestResult {
-    let stack = start(with_performance_schema(options("flush-wait").with_semi_sync(), true)).await?;
+    let stack = start(with_performance_schema(
+        options("flush-wait").with_manual_rejoin(),
+        true,
+    ))
+    .await?;
     insert(&stack, IAD, 1).await?;
     catch_up(&stack, PDX, IAD).await?;
     let (mut report, mut backup) = (application(&stack, PDX).await?, stack.lab().mysql(PDX).await?);
@@ -179,7 +195,7 @@ async fn a_query_that_holds_up_a_flush_is_killed() -> TestResult {
 /// data. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_on_the_target_and_the_donor_lose_nothing() -> TestResult {
-    let options = options("donor-lock").with_network().with_semi_sync();
+    let options = options("donor-lock").with_manual_rejoin().with_network();
     let stack = start(with_performance_schema(options, false)).await?;
     let mut on_target = lock_as_root(&stack, PDX, BACKUP_LOCK).await?;
     let mut on_donor = lock_as_root(&stack, ORD, GLOBAL_READ_LOCK).await?;
@@ -200,6 +216,8 @@ async fn backups_on_the_target_and_the_donor_lose_nothing() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_does_not_cut_a_fetch_short() -> TestResult {
     let options = options("fetch-lock")
+        .with_async()
+        .with_manual_rejoin()
         .with_network()
         .with_spec("plannedFailover", json!({ "fenceGrace": "5s" }));
     let stack = start(options).await?;
@@ -221,7 +239,7 @@ async fn a_dump_does_not_cut_a_fetch_short() -> TestResult {
 /// not kill it. spec: X-AUTH-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_lock_of_root_does_not_block_commits() -> TestResult {
-    let options = options("role-lock").with_semi_sync();
+    let options = options("role-lock").with_manual_rejoin();
     let stack = start(options.with_spec("semiSync", json!({ "waitCount": 2 }))).await?;
     let mut holder = lock_as_root(&stack, ORD, ROLE_LOCK).await?;
     fail_over_to(&stack, PDX).await?;

@@ -1,8 +1,8 @@
 //! A site that has left the group's history is not promoted when the next primary is lost.
 
 use bloodraven_stack::Stack;
-use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyWaitReason::IncomparableCandidates;
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::{
@@ -19,7 +19,7 @@ const CHART_SETTINGS: &str = include_str!("../../../../../../k8s/charts/mysql-gr
 /// and writes resume when the second primary returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_diverged_site_is_not_promoted() -> TestResult {
-    let stack = start(options("second-crash").with_semi_sync().with_network()).await?;
+    let stack = start(options("second-crash").with_manual_rejoin().with_network()).await?;
     insert(&stack, IAD, 1).await?;
     catch_up(&stack, PDX, IAD).await?;
     let cut = stack.network()?.cut_replicas_of(IAD);
@@ -52,6 +52,7 @@ async fn a_diverged_site_is_not_promoted() -> TestResult {
     let run = stack
         .read_group()
         .await?
+        .base
         .status
         .emergency
         .ok_or("no emergency failover")?;
@@ -62,7 +63,7 @@ async fn a_diverged_site_is_not_promoted() -> TestResult {
 /// A new volume that skips the transactions of its `server_id` is reported, and is not promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_skipped_its_old_transactions_is_not_promoted() -> TestResult {
-    let stack = start(options("same-server-id")).await?;
+    let stack = start(options("same-server-id").with_async().with_manual_rejoin()).await?;
     replace_former_primary(&stack).await?;
     wait_for_problem(&stack, PDX, "DataMayDiffer").await?;
     stack.lab().kill(&mysqld(IAD)).await?;
@@ -76,7 +77,7 @@ async fn a_site_that_skipped_its_old_transactions_is_not_promoted() -> TestResul
 /// With the chart's replication options, a new volume gets the transactions of its `server_id`, and can take over.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_volume_of_the_chart_catches_up() -> TestResult {
-    let mut options = options("new-volume");
+    let mut options = options("new-volume").with_async().with_manual_rejoin();
     let settings = CHART_SETTINGS
         .lines()
         .map(str::trim)
@@ -95,7 +96,7 @@ async fn a_new_volume_of_the_chart_catches_up() -> TestResult {
 /// Commits that no probe saw are added to the recorded loss when the former primary returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_loss_includes_the_last_commits() -> TestResult {
-    let stack = start(options("late-loss").with_network()).await?;
+    let stack = start(options("late-loss").with_async().with_manual_rejoin().with_network()).await?;
     let cut = stack.network()?.cut_replicas_of(IAD);
     insert(&stack, IAD, 25).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
@@ -116,7 +117,7 @@ async fn the_loss_includes_the_last_commits() -> TestResult {
 /// A harmless transaction is repaired although it has the GTID of a write that a reclone discarded.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reused_gtid_is_examined_again() -> TestResult {
-    let stack = start(options("reused-gtid").with_network()).await?;
+    let stack = start(options("reused-gtid").with_async().with_manual_rejoin().with_network()).await?;
     let cut = stack.network()?.cut_replicas_of(IAD);
     insert(&stack, IAD, 1).await?;
     stack.lab().kill(&mysqld(IAD)).await?;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Component, HoldPoint, Stack};
+use bloodraven_types::Reclone;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::{Group, Reclone};
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
@@ -17,7 +18,7 @@ const CREATE_MYISAM: [&str; 2] = [
 
 /// Requests a reclone, and returns its record when it has ended.
 async fn reclone(stack: &Stack, site: &str) -> TestResult<Reclone> {
-    let before = stack.read_group().await?.status.reclone;
+    let before = stack.read_group().await?.base.status.reclone;
     run(stack, &format!("reclone orders {site} --cold")).await?;
     let has_ended = |group: &Group| {
         let latest = &group.status.reclone;
@@ -26,7 +27,7 @@ async fn reclone(stack: &Stack, site: &str) -> TestResult<Reclone> {
     let group = stack
         .wait_until("the end of the reclone", CLONE_TIMEOUT, has_ended)
         .await?;
-    Ok(*group.status.reclone.ok_or("no reclone")?)
+    Ok(*group.base.status.reclone.ok_or("no reclone")?)
 }
 
 async fn assert_cloned_from(stack: &Stack, site: &str, donor: &str) -> TestResult {
@@ -40,7 +41,7 @@ async fn assert_cloned_from(stack: &Stack, site: &str, donor: &str) -> TestResul
 }
 
 async fn assert_rejected(stack: &Stack, site: &str, evidence: &str) -> TestResult {
-    let before = stack.read_group().await?.status.reclone;
+    let before = stack.read_group().await?.base.status.reclone;
     run(stack, &format!("reclone orders {site} --cold")).await?;
     let event = wait_for_event(stack, "RecloneRejected", evidence).await;
     assert_eq!(stack.read_group().await?.status.reclone, before);
@@ -54,7 +55,7 @@ async fn count_legacy_rows(stack: &Stack, site: &str) -> TestResult<Option<u64>>
 
 /// Starts a group whose controllers cannot list the applications' tables.
 async fn start_without_show_view(hint: &str, configuration: &str) -> TestResult<Stack> {
-    let mut options = options(hint);
+    let mut options = options(hint).with_async().with_manual_rejoin();
     options.lab.performance_schema = true;
     options.lab.mysqld_config.push(configuration.to_owned());
     let stack = Box::pin(Stack::provision(options)).await?;
@@ -88,7 +89,7 @@ async fn write_without_gtids(stack: &Stack, site: &str, statements: &[&str]) -> 
 /// A reclone is refused with the names of the tables that it would leave empty, and succeeds once they are converted.
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_of_other_engines_are_refused_by_name() -> TestResult {
-    let stack = start(options("myisam")).await?;
+    let stack = start(options("myisam").with_async().with_manual_rejoin()).await?;
     as_root(&stack, IAD, &CREATE_MYISAM).await?;
     let others = [
         "CREATE TABLE app.empty (id INT) ENGINE = MEMORY",
@@ -152,7 +153,7 @@ async fn an_invisible_table_is_found_after_the_clone() -> TestResult {
 /// with the fix instead of retrying.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_created_during_the_clone_fails_it() -> TestResult {
-    let stack = start(options("archive").with_gates()).await?;
+    let stack = start(options("archive").with_async().with_manual_rejoin().with_gates()).await?;
     let mut held = stack.gate(PDX)?.hold_next("CLONE INSTANCE", HoldPoint::Before);
     let create = async {
         held.wait_until_reached().await?;
@@ -179,7 +180,7 @@ async fn a_table_created_during_the_clone_fails_it() -> TestResult {
 /// A replica that has every GTID and table, but not the rows that predate GTIDs, does not donate even after a failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_predate_gtids_survive_reclones() -> TestResult {
-    let stack = Box::pin(Stack::provision(options("pre-gtid"))).await?;
+    let stack = Box::pin(Stack::provision(options("pre-gtid").with_async().with_manual_rejoin())).await?;
     for site in [IAD, PDX, ORD] {
         write_without_gtids(&stack, site, &["CREATE TABLE app.legacy (id INT PRIMARY KEY)"]).await?;
     }
@@ -200,7 +201,10 @@ async fn rows_that_predate_gtids_survive_reclones() -> TestResult {
 /// a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_lacks_a_table_is_not_promoted() -> TestResult {
-    let stack = Box::pin(Stack::provision(options("lacks-table"))).await?;
+    let stack = Box::pin(Stack::provision(
+        options("lacks-table").with_async().with_manual_rejoin(),
+    ))
+    .await?;
     for site in [IAD, PDX, ORD] {
         write_without_gtids(&stack, site, &["CREATE TABLE app.shared (id INT PRIMARY KEY)"]).await?;
     }
@@ -228,7 +232,7 @@ async fn a_replica_that_lacks_a_table_is_not_promoted() -> TestResult {
 /// The only site that has a table which was never replicated is not overwritten.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_copy_of_a_table_is_not_overwritten() -> TestResult {
-    let stack = start(options("only-table")).await?;
+    let stack = start(options("only-table").with_async().with_manual_rejoin()).await?;
     as_root(
         &stack,
         IAD,
@@ -247,7 +251,7 @@ async fn the_only_copy_of_a_table_is_not_overwritten() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_donates_while_commits_hang() -> TestResult {
     let options = options("hanging-donor")
-        .with_semi_sync()
+        .with_manual_rejoin()
         .with_spec("semiSync", serde_json::json!({ "waitCount": 2 }));
     let stack = Box::pin(Stack::up(options)).await?;
     wait_for_site(&stack, ORD, "a full copy", |status| status.full_copy.is_some()).await?;
@@ -273,7 +277,7 @@ async fn a_replica_donates_while_commits_hang() -> TestResult {
 /// them.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_second_copy_is_not_overwritten() -> TestResult {
-    let mut options = options("second-copy").with_semi_sync().with_network();
+    let mut options = options("second-copy").with_manual_rejoin().with_network();
     // The delayed replica must keep appearing connected.
     options.lab.mysqld_config.push("replica_net_timeout=600".to_owned());
     let stack = start(options).await?;
@@ -291,7 +295,7 @@ async fn the_only_second_copy_is_not_overwritten() -> TestResult {
 /// A reclone that would fail halfway because of a table's name or a read-only schema is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_that_a_clone_cannot_drop_is_refused() -> TestResult {
-    let stack = start(options("backtick")).await?;
+    let stack = start(options("backtick").with_async().with_manual_rejoin()).await?;
     as_root(&stack, IAD, &["CREATE TABLE app.`a``b` (id INT PRIMARY KEY)"]).await?;
     catch_up(&stack, PDX, IAD).await?;
     assert_rejected(&stack, PDX, "app.a`b").await?;
@@ -309,7 +313,7 @@ async fn a_table_that_a_clone_cannot_drop_is_refused() -> TestResult {
 /// A delayed replica keeps its delay across a reclone, and acknowledges for a primary that was cloned within that delay.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_replica_survives_reclones() -> TestResult {
-    let stack = start(options("clone-delay").with_semi_sync()).await?;
+    let stack = start(options("clone-delay").with_manual_rejoin()).await?;
     reconfigure(&stack, ORD, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600").await?;
     for (site, delay) in [(ORD, "3600"), (PDX, "0")] {
         assert_eq!(reclone(&stack, site).await?.phase, ReclonePhase::Succeeded);

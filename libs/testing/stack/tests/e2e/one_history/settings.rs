@@ -50,7 +50,7 @@ async fn create_administrator(stack: &Stack) -> TestResult {
 /// A site that skipped rows under another role is not promoted after it becomes a candidate.
 #[tokio::test(flavor = "multi_thread")]
 async fn skipped_rows_are_remembered_across_a_change_of_role() -> TestResult {
-    let stack = start(options("changed-role")).await?;
+    let stack = start(options("changed-role").with_async().with_manual_rejoin()).await?;
     for role in ["DisasterRecovery", "ReadOnly"] {
         patch_group(&stack, "/spec/sites/2/role", role).await?;
         reconfigure(&stack, ORD, FILTER).await?;
@@ -77,7 +77,7 @@ async fn skipped_rows_are_remembered_across_a_change_of_role() -> TestResult {
 /// `prepare` sees a filter, the status sees `sync_binlog=0`, `doctor` reports each once, and the group still fails over.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
-    let stack = start(options("same-rules")).await?;
+    let stack = start(options("same-rules").with_async().with_manual_rejoin()).await?;
     create_administrator(&stack).await?;
     reconfigure(&stack, ORD, FILTER).await?;
     as_root(&stack, PDX, &["SET GLOBAL sync_binlog = 0"]).await?;
@@ -100,7 +100,7 @@ async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
 /// and does not start a paused one.
 #[tokio::test(flavor = "multi_thread")]
 async fn prepare_keeps_a_relay_log_that_is_needed() -> TestResult {
-    let stack = start(options("keep-relay")).await?;
+    let stack = start(options("keep-relay").with_async().with_manual_rejoin()).await?;
     create_administrator(&stack).await?;
     reconfigure(
         &stack,
@@ -166,7 +166,7 @@ async fn log_logins(stack: &Stack) -> TestResult {
 /// Under `SemiSync`, a site whose `init_connect` would block its acknowledgers is promoted only once that is cleared.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_would_block_commits_is_named() -> TestResult {
-    let stack = start(options("init-blocks").with_semi_sync()).await?;
+    let stack = start(options("init-blocks").with_manual_rejoin()).await?;
     log_logins(&stack).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_emergency_wait_reason(&stack, AckersSilent, "SET GLOBAL init_connect = ''").await?;
@@ -179,7 +179,7 @@ async fn an_init_connect_that_would_block_commits_is_named() -> TestResult {
 /// name a privilege that resolves it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
-    let stack = start(options("init-connect")).await?;
+    let stack = start(options("init-connect").with_async().with_manual_rejoin()).await?;
     let user = &stack.lab().credentials().replication.user;
     log_logins(&stack).await?;
     run(&stack, "promote orders pdx --dry-run").await?;
@@ -188,7 +188,7 @@ async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
     stack.wait_until_settled().await?;
 
     patch_group(&stack, "/spec/durability", "SemiSync").await?;
-    let is_in_force = |group: &bloodraven_types::Group| {
+    let is_in_force = |group: &bloodraven_types::latest::Group| {
         group
             .status
             .semi_sync
@@ -206,7 +206,7 @@ async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
 /// After an administrator has chosen a site that lacks rows, the sites that have them are reported as different.
 #[tokio::test(flavor = "multi_thread")]
 async fn choosing_an_incomplete_site_marks_the_others() -> TestResult {
-    let stack = start(options("chosen-filter")).await?;
+    let stack = start(options("chosen-filter").with_async().with_manual_rejoin()).await?;
     reconfigure(&stack, PDX, FILTER).await?;
     wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     insert(&stack, IAD, 7).await?;

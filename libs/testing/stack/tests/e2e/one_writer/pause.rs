@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::Group;
 use bloodraven_types::enums::ConvergenceState;
+use bloodraven_types::latest::Group;
 
 use crate::one_writer::fixture::{
     FIRST, MAX_WRITE_GAP, SCENARIO_TIMEOUT, SECOND, TestResult, as_root, lossless_within, mysqld, run_scenario,
@@ -24,7 +24,10 @@ const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_within_the_lease_causes_no_fence() -> TestResult {
     let name = "the primary paused for 2 s, three times";
-    let options = StackOptions::for_test("pauses").with_defaults();
+    let options = StackOptions::for_test("pauses")
+        .with_async()
+        .with_manual_rejoin()
+        .with_cooldown();
     let promise = lossless_within(PAUSE_DURATION.saturating_add(MAX_WRITE_GAP));
     let stack = run_scenario(name, options, promise, async |fixture| {
         for _ in 0..3 {
@@ -34,7 +37,7 @@ async fn a_pause_within_the_lease_causes_no_fence() -> TestResult {
             fixture.wait_for_writes().await?;
         }
         fixture.stack.wait_until_settled().await?;
-        let status = fixture.stack.read_group().await?.status;
+        let status = fixture.stack.read_group().await?.base.status;
         if status.last_failover.is_some() || status.reassert.is_some() {
             return Err(format!("{:?} {:?}", status.emergency, status.reassert).into());
         }

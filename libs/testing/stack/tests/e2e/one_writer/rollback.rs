@@ -23,47 +23,52 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_that_outlasts_the_guard() -> TestResult {
     let name = "the sidecar dead beside a big UPDATE";
-    let stack = run_scenario(name, options("rollback"), emergency_guarantees(), async |fixture| {
-        let stack = &fixture.stack;
-        make_big_table(stack).await?;
-        // The update sleeps at a row past `CHANGED_ROWS`, so it is still running when the guard acts.
-        let statement = "UPDATE app.big SET n = n + 1 + IF(n = 200000, SLEEP(60), 0), text = REVERSE(text)";
-        let write = start_statement(stack, FIRST, statement).await?;
-        let mut root = stack.lab().mysql(FIRST).await?;
-        eventually("the changed rows", SCENARIO_TIMEOUT, async || {
-            tokio::time::sleep(TRX_POLL_INTERVAL).await;
-            let changed = "SELECT MAX(trx_rows_modified) FROM information_schema.innodb_trx";
-            let changed: Option<Option<u64>> = root.query_first(changed).await?;
-            Ok(changed.flatten().filter(|changed| *changed >= CHANGED_ROWS).map(drop))
-        })
-        .await?;
-        fixture.start_measuring();
-        let stack = &fixture.stack;
-        stack.kill_sidecar(FIRST).await?;
-        eventually("the guard's fence", SCENARIO_TIMEOUT, async || {
-            let flags = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only";
-            // Reconnect each time: the guard kills every session when its fence is blocked.
-            let fenced: Option<bool> = stack.lab().mysql(FIRST).await?.query_first(flags).await?;
-            Ok((fenced == Some(true)).then_some(()))
-        })
-        .await?;
-        println!("the big write: {:?}", write.await?);
-        stack.start_sidecar(FIRST)?;
-        fixture.wait_for_writes().await?;
-        eventually("every serving site open for applications", REJOIN_TIMEOUT, async || {
-            let group = fixture.stack.read_group().await?;
-            let active = group.status.active_site.as_ref().ok_or("no active site")?;
-            for site in &group.status.sites {
-                let serves = site.serves_reads || site.name == active.as_str();
-                if !serves || is_offline(&fixture.stack, &site.name).await? {
-                    return Err(format!("{} serves: {serves}", site.name).into());
+    let stack = run_scenario(
+        name,
+        options("rollback").with_async().with_manual_rejoin(),
+        emergency_guarantees(),
+        async |fixture| {
+            let stack = &fixture.stack;
+            make_big_table(stack).await?;
+            // The update sleeps at a row past `CHANGED_ROWS`, so it is still running when the guard acts.
+            let statement = "UPDATE app.big SET n = n + 1 + IF(n = 200000, SLEEP(60), 0), text = REVERSE(text)";
+            let write = start_statement(stack, FIRST, statement).await?;
+            let mut root = stack.lab().mysql(FIRST).await?;
+            eventually("the changed rows", SCENARIO_TIMEOUT, async || {
+                tokio::time::sleep(TRX_POLL_INTERVAL).await;
+                let changed = "SELECT MAX(trx_rows_modified) FROM information_schema.innodb_trx";
+                let changed: Option<Option<u64>> = root.query_first(changed).await?;
+                Ok(changed.flatten().filter(|changed| *changed >= CHANGED_ROWS).map(drop))
+            })
+            .await?;
+            fixture.start_measuring();
+            let stack = &fixture.stack;
+            stack.kill_sidecar(FIRST).await?;
+            eventually("the guard's fence", SCENARIO_TIMEOUT, async || {
+                let flags = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only";
+                // Reconnect each time: the guard kills every session when its fence is blocked.
+                let fenced: Option<bool> = stack.lab().mysql(FIRST).await?.query_first(flags).await?;
+                Ok((fenced == Some(true)).then_some(()))
+            })
+            .await?;
+            println!("the big write: {:?}", write.await?);
+            stack.start_sidecar(FIRST)?;
+            fixture.wait_for_writes().await?;
+            eventually("every serving site open for applications", REJOIN_TIMEOUT, async || {
+                let group = fixture.stack.read_group().await?;
+                let active = group.status.active_site.as_ref().ok_or("no active site")?;
+                for site in &group.status.sites {
+                    let serves = site.serves_reads || site.name == active.as_str();
+                    if !serves || is_offline(&fixture.stack, &site.name).await? {
+                        return Err(format!("{} serves: {serves}", site.name).into());
+                    }
                 }
-            }
-            Ok(Some(()))
-        })
-        .await?;
-        Ok(fixture.stack.active_site().await?)
-    })
+                Ok(Some(()))
+            })
+            .await?;
+            Ok(fixture.stack.active_site().await?)
+        },
+    )
     .await?;
     stack.down().await?;
     Ok(())

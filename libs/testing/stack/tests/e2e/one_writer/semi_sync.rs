@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_types::EmergencyFailover;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::{EmergencyFailover, Group};
+use bloodraven_types::latest::Group;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
@@ -77,7 +78,7 @@ async fn an_acker_restarted_while_its_relay_log_is_applied() -> TestResult {
 }
 
 fn semi_sync_options(hint: &str) -> StackOptions {
-    options(hint).with_semi_sync()
+    options(hint).with_manual_rejoin()
 }
 
 /// Makes the second site the only acknowledger and blocks its applier for as long as the returned session lives.

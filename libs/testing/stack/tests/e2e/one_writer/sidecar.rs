@@ -24,7 +24,10 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_sidecar_causes_no_outage() -> TestResult {
     let name = "the primary's sidecar restarted twice";
-    let options = StackOptions::for_test("restarts").with_defaults();
+    let options = StackOptions::for_test("restarts")
+        .with_async()
+        .with_manual_rejoin()
+        .with_cooldown();
     let stack = run_scenario(name, options, lossless_within(MAX_WRITE_GAP), async |fixture| {
         for _ in 0..2 {
             fixture.stack.kill_sidecar(FIRST).await?;
@@ -76,7 +79,7 @@ async fn a_sidecar_that_stays_down_causes_a_failover() -> TestResult {
     let name = "the primary's sidecar stays down";
     let stack = run_scenario(
         name,
-        options("no-sidecar"),
+        options("no-sidecar").with_async().with_manual_rejoin(),
         lossless_emergency_guarantees(),
         async |fixture| {
             fixture.stack.kill_sidecar(FIRST).await?;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bloodraven_messages::latest::Payload;
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{FailoverRequest, Stack, StackOptions};
-use bloodraven_types::{Fact, Group, Outcome, Timestamp, WaitReason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Fact, Outcome, Timestamp, WaitReason};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use serde_json::json;
@@ -21,7 +22,7 @@ use crate::support::{
 /// report: B16
 #[tokio::test(flavor = "multi_thread")]
 async fn fence_blockers_are_waited_for_in_admission() -> TestResult {
-    let mut options = StackOptions::for_test("fence-would-block");
+    let mut options = StackOptions::for_test("fence-would-block").without_sidecars();
     options.lab.performance_schema = true;
     let stack = Stack::up(options).await?;
     let ledger = stack.start_ledger().await?;
@@ -117,7 +118,9 @@ async fn assert_unfenced(stack: &Stack, asked: &FailoverRequest, watch: Writable
 /// report: B21. spec: PF-DRN-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_privileged_client_cannot_write_after_the_fence() -> TestResult {
-    let options = StackOptions::for_test("privileged").with_spec("plannedFailover", json!({ "drainTimeout": "2s" }));
+    let options = StackOptions::for_test("privileged")
+        .without_sidecars()
+        .with_spec("plannedFailover", json!({ "drainTimeout": "2s" }));
     let stack = Stack::up(options).await?;
     let ledger = stack.start_ledger().await?;
     as_root(&stack, "iad", &["CREATE TABLE app.privileged (id BIGINT PRIMARY KEY)"]).await?;

@@ -16,7 +16,7 @@ use crate::topology::writers;
 /// Faults on other sites while a run waits for its target result in a rollback or in a fence of the faulty site.
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_on_other_sites_during_the_lag_wait_are_handled() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("capped").with_gates()).await?;
+    let stack = Stack::up(StackOptions::for_test("capped").without_sidecars().with_gates()).await?;
     writes_resume_soon_after_a_failure(&stack).await?;
     stack.wait_until_settled().await?;
     writers::a_writable_disaster_recovery_site_is_fenced(&stack).await?;

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, PlannedFailover, Reason, SiteState};
 
 use crate::support::{
     TestResult, WAIT_TIMEOUT, mysqld, outcome_and_reason, remove_delay, request_with_delayed_target, run_failover,
@@ -17,7 +18,7 @@ use crate::support::{
 /// spec: PF-LOS-01, PF-ADM-16, PF-HEA-01, PF-HEA-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_source_is_reasserted() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("left-fenced").with_gates()).await?;
+    let stack = Stack::up(StackOptions::for_test("left-fenced").without_sidecars().with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     let run = lose_source(&stack, async |stack| Ok(stack.lab().kill(&mysqld("iad")).await?)).await?;
     assert_left_fenced(&stack, &run).await?;

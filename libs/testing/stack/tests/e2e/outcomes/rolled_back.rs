@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::lab::ProcessState;
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::enums::ConvergenceReason;
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason};
 
 use crate::support::{
     TestResult, WritableWatch, as_root, mysqld, outcome_and_reason, remove_delay, request_with_delayed_target,
@@ -21,7 +22,7 @@ pub(crate) const MAX_ROLLBACK_OUTAGE: Duration = Duration::from_secs(15);
 /// spec: PF-LAG-01, PF-LAG-02, PF-LOS-02, PF-RBK-01, PF-REQ-03, PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
 async fn the_source_accepts_writes_again() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("rolled-back").with_gates()).await?;
+    let stack = Stack::up(StackOptions::for_test("rolled-back").without_sidecars().with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     let (run, again) = run_with_delayed_target(&stack, "pdx:maxLagWait=2s", async |_| Ok(())).await?;
     assert_eq!(run.settings.max_lag_wait.to_string(), "2s");
@@ -136,7 +137,7 @@ async fn assert_rolled_back(stack: &Stack, run: &PlannedFailover, reason: Reason
     );
     wait_for_event(stack, "PlannedFailoverRollbackStarted", reason.as_str()).await?;
     wait_for_event(stack, "PlannedFailoverFailed", &format!("RolledBack ({reason})")).await?;
-    let last = stack.read_group().await?.status.last_failover;
+    let last = stack.read_group().await?.base.status.last_failover;
     assert!(last.is_none(), "a run that was rolled back is no failover: {last:?}");
     Ok(())
 }

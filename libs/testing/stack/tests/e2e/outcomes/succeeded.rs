@@ -5,7 +5,8 @@ use std::time::Duration;
 use bloodraven_stack::lab::Writer;
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
-use bloodraven_types::{Group, Outcome, StepState, Warning};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, StepState, Warning};
 use mysql_async::OptsBuilder;
 use serde_json::{Value, json};
 
@@ -24,7 +25,7 @@ const DNS_ENDPOINT_NAME: &str = "bloodraven-orders";
 /// report: B04. spec: PF-PUB-01, PF-PUB-02, PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("succeeded")).await?;
+    let stack = Stack::up(StackOptions::for_test("succeeded").without_sidecars()).await?;
     let ledger = stack.start_ledger().await?;
     let has_tags = stack.lab().mysql("iad").await?.server_version() >= (8, 3, 0);
     if !has_tags {

@@ -4,7 +4,8 @@ mod haproxy;
 
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, WaitReason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, WaitReason};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::json;
@@ -19,7 +20,10 @@ use crate::support::{
 /// emergency failover, and HAProxy follows the roles throughout.
 #[tokio::test(flavor = "multi_thread")]
 async fn proxied_clients_get_no_errors() -> TestResult {
-    let options = StackOptions::for_test("proxy").with_sidecars().with_proxies(2);
+    let options = StackOptions::for_test("proxy")
+        .with_async()
+        .with_manual_rejoin()
+        .with_proxies(2);
     let stack = Stack::up(options.with_spec("plannedFailover", json!({ "fenceGrace": "3s" }))).await?;
     stack.wait_until_settled().await?;
     let haproxy = Haproxy::start(&stack)?;

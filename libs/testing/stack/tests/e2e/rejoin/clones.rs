@@ -7,7 +7,7 @@ use super::*;
 /// Two servers that have lost their volumes are cloned one after the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_servers_wait_for_their_turn() -> TestResult {
-    let stack = start_group(options("empty-queue").with_automatic_rejoin()).await?;
+    let stack = start_group(options("empty-queue").with_async()).await?;
     tokio::try_join!(stack.replace_volume(PDX), stack.replace_volume(ORD))?;
     wait_for_event(&stack, "RecloneRequested", "because it is empty").await?;
     let group = assert_rejoined(&stack).await?;
@@ -35,7 +35,7 @@ async fn a_server_that_cannot_be_cloned_replicates() -> TestResult {
     as_root(&stack, IAD, &["CREATE TABLE app.legacy (n INT) ENGINE = MyISAM"]).await?;
     stack.replace_volume(ORD).await?;
     wait_for_event(&stack, "RecloneFailed", "app.legacy (MyISAM)").await?;
-    let reclone = assert_rejoined(&stack).await?.status.reclone.ok_or("no reclone")?;
+    let reclone = assert_rejoined(&stack).await?.base.status.reclone.ok_or("no reclone")?;
     assert_eq!(
         (reclone.phase, reclone.automatic_retries),
         (ReclonePhase::Failed, Some(0))

@@ -2,13 +2,17 @@
 
 mod clones;
 mod errant;
+mod origins;
+mod power;
+mod readers;
 mod retire;
 mod rewinds;
+mod shutdown;
 
 use std::time::Duration;
 
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
@@ -18,12 +22,15 @@ const INCREMENT: &str = "UPDATE app.orders SET n = n + 1";
 const WAITING: &str = "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'";
 
 fn automatic(hint: &str) -> StackOptions {
-    options(hint).with_semi_sync().with_network().with_automatic_rejoin()
+    options(hint).with_network()
 }
 
 /// Starts a group with a row, and with an account for the plugin.
 async fn start_group(options: StackOptions) -> TestResult<Stack> {
-    let stack = start(options).await?;
+    prepare_group(start(options).await?).await
+}
+
+async fn prepare_group(stack: Stack) -> TestResult<Stack> {
     let password = &stack.lab().credentials().knot.password;
     std::fs::write(stack.dir().join("password"), password)?;
     let account = format!("CREATE USER checker IDENTIFIED BY '{password}'");
@@ -60,8 +67,19 @@ async fn run_as_checker(stack: &Stack, command: &str) -> TestResult<String> {
 /// Kills the primary while `statements` wait for an acknowledgement, after running `meanwhile` with `$` as their session's ID.
 /// Returns the site once it has been replaced.
 async fn crash_during(stack: &Stack, statements: &'static str, meanwhile: &[&str]) -> TestResult<String> {
+    let kill = async |site: &str| Ok(stack.lab().kill(&mysqld(site)).await?);
+    Box::pin(fail_during(stack, statements, meanwhile, kill)).await
+}
+
+/// Like [`crash_during`], with another way to lose the primary.
+async fn fail_during(
+    stack: &Stack,
+    statements: &'static str,
+    meanwhile: &[&str],
+    fail: impl AsyncFnOnce(&str) -> TestResult,
+) -> TestResult<String> {
     let primary = stack.wait_until_settled().await?;
-    let before = stack.read_group().await?.status.emergency.map(|run| run.run_id);
+    let before = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
     let (mut writer, mut root) = (stack.lab().mysql(&primary).await?, stack.lab().mysql(&primary).await?);
     let _cut = stack.network()?.cut_replicas_of(&primary);
     let write = tokio::spawn(async move { writer.query_drop(statements).await });
@@ -74,7 +92,7 @@ async fn crash_during(stack: &Stack, statements: &'static str, meanwhile: &[&str
     for statement in meanwhile {
         root.query_drop(statement.replace('$', &id)).await?;
     }
-    stack.lab().kill(&mysqld(&primary)).await?;
+    fail(&primary).await?;
     stack.resume(Component::TopologyManager)?;
     drop(write.await?);
     // The relays deliver what they hold as soon as the links are back.
@@ -126,7 +144,7 @@ async fn print_saved_tail(stack: &Stack, site: &str) -> TestResult<String> {
         let group = stack.read_group().await?;
         let saved = status(&group, site)
             .and_then(|site| site.saved_tail.clone())
-            .zip(group.status.emergency);
+            .zip(group.base.status.emergency);
         Ok(saved.and_then(|(saved, run)| (saved.run_id == run.run_id).then_some(saved.path)))
     });
     run_as_checker(stack, &format!("errant orders {site} --file={}", path.await?)).await

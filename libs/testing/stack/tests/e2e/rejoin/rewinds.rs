@@ -15,7 +15,7 @@ const KILL_AND_AWAIT_COMMIT: [&str; 3] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_survives_crashes_in_a_row() -> TestResult {
     let crashes = std::env::var("BLOODRAVEN_CRASHES").map_or(Ok(3), |count| count.parse())?;
-    let stack = start_group(options("crashes").with_semi_sync().with_automatic_rejoin()).await?;
+    let stack = start_group(options("crashes")).await?;
     let ledger = stack
         .start_ledger_with(&Options {
             transaction_rate: 50,
@@ -31,6 +31,7 @@ async fn a_group_survives_crashes_in_a_row() -> TestResult {
         before = Some(stack.wait_for_emergency(before, SCENARIO_TIMEOUT).await?.run_id);
         let reclone = wait_until_redundant(&stack)
             .await?
+            .base
             .status
             .reclone
             .map(|reclone| reclone.start_time);
@@ -94,7 +95,7 @@ async fn an_interrupted_rewind_is_completed() -> TestResult {
     Ok(())
 }
 
-async fn assert_saved_and_recloned(
+pub(super) async fn assert_saved_and_recloned(
     stack: &Stack,
     statements: &'static str,
     meanwhile: &[&str],
@@ -102,7 +103,7 @@ async fn assert_saved_and_recloned(
 ) -> TestResult {
     let site = crash_during(stack, statements, meanwhile).await?;
     stack.start_server(&site).await?;
-    let reclone = assert_rejoined(stack).await?.status.reclone;
+    let reclone = assert_rejoined(stack).await?.base.status.reclone;
     assert!(
         reclone.is_some_and(|reclone| reclone.site.as_str() == site),
         "{statements}"
@@ -155,7 +156,7 @@ async fn no_tail_is_discarded_before_it_is_saved() -> TestResult {
     Ok(())
 }
 
-/// An administrator's write after a rewind has the GTID of the saved tail, but is not mistaken for it.
+/// An administrator's write after a rewind is not mistaken for the saved tail.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_after_a_rewind_is_kept() -> TestResult {
     let stack = start_group(automatic("rewind-reuse")).await?;
@@ -196,7 +197,7 @@ async fn an_encrypted_tail_is_left_alone() -> TestResult {
 /// A tail that clients were told is committed waits for an administrator.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acknowledged_tail_is_left_alone() -> TestResult {
-    let stack = start_group(options("rewind-async").with_network().with_automatic_rejoin()).await?;
+    let stack = start_group(options("rewind-async").with_async().with_network()).await?;
     let _cut = stack.network()?.cut_replicas_of(IAD);
     as_root(&stack, IAD, &[INCREMENT]).await?;
     stack.lab().kill(&mysqld(IAD)).await?;

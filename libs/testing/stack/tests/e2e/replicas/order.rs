@@ -44,6 +44,7 @@ type Collected<T> = Arc<Mutex<T>>;
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_leader_stops_before_the_new_one_starts() -> TestResult {
     let mut options = StackOptions::for_test("order")
+        .without_sidecars()
         .with_replica(COMPONENT)
         .with_spec("pollInterval", json!("100ms"));
     // The performance schema identifies the owner of each session.

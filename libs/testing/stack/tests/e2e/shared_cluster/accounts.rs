@@ -18,7 +18,9 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_reaches_only_its_own_servers() -> TestResult {
     let own = json!({ "accountsSecret": "orders-accounts" });
-    let mut options = StackOptions::for_test("marks").with_spec("credentials", own.clone());
+    let mut options = StackOptions::for_test("marks")
+        .without_sidecars()
+        .with_spec("credentials", own.clone());
     for component in Component::ALL {
         options = options.with_setting(component, "mysql.require-group-mark", "true");
     }
@@ -124,7 +126,7 @@ async fn wait_for_refusal(stack: &Stack, group: &str, cause: &str) -> TestResult
 /// control character of a table's name.
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_verifies_servers_and_reports_insecure_settings() -> TestResult {
-    let mut options = StackOptions::for_test("insecure");
+    let mut options = StackOptions::for_test("insecure").without_sidecars();
     options.lab.performance_schema = true;
     let stack = Stack::up(options).await?;
     wait_for_log(&stack, Component::Fencer, "INSECURE CONFIGURATION").await?;

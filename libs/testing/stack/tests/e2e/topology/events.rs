@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::{HttpFault, HttpRule};
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable;
 use serde_json::json;
 
@@ -26,7 +26,13 @@ const EVENT_HANDOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// report: B75
 #[tokio::test(flavor = "multi_thread")]
 async fn events_fire_only_on_the_primary() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("events").with_sidecars().with_api_faults()).await?;
+    let stack = Stack::up(
+        StackOptions::for_test("events")
+            .with_async()
+            .with_manual_rejoin()
+            .with_api_faults(),
+    )
+    .await?;
     let ledger = stack.start_ledger().await?;
     wait_until_active(&stack, "iad").await?;
     let statements = [

@@ -17,7 +17,7 @@ use crate::support::TestResult;
 /// A lost replica is detected and recovered, and a second primary is fenced. The last step leaves a site diverged.
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_and_second_primaries_are_repaired() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("topology")).await?;
+    let stack = Stack::up(StackOptions::for_test("topology").without_sidecars()).await?;
     watchers::a_second_fault_is_detected_as_fast_as_the_first(&stack).await?;
     stack.wait_until_settled().await?;
     reclone::a_replica_that_lacks_purged_transactions_is_reported(&stack).await?;
@@ -30,7 +30,7 @@ async fn replicas_and_second_primaries_are_repaired() -> TestResult {
 /// Failed DNS or status writes neither create a second writer nor hide a lost site. The second step kills two servers.
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_dns_and_status_writes_are_harmless() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("outputs").with_api_faults()).await?;
+    let stack = Stack::up(StackOptions::for_test("outputs").without_sidecars().with_api_faults()).await?;
     pools::flapping_dns_causes_no_second_writer(&stack).await?;
     stack.wait_until_settled().await?;
     watchers::a_stuck_listener_does_not_slow_detection_down(&stack).await?;

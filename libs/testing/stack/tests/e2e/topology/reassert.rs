@@ -24,7 +24,8 @@ const REASSERT_TIMEOUT: Duration = Duration::from_secs(12);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_self_fenced_primary_is_made_writable_again() -> TestResult {
     let options = StackOptions::for_test("reassert")
-        .with_sidecars()
+        .with_async()
+        .with_manual_rejoin()
         .with_replica(Component::TopologyManager);
     let stack = Stack::up(options).await?;
     let ledger = stack.start_ledger().await?;
@@ -61,7 +62,7 @@ async fn a_self_fenced_primary_is_made_writable_again() -> TestResult {
 /// spec: PF-HEA-02, X-LEASE-01, SB-01
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_a_quick_restart_of_the_primary() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("soon-back").with_sidecars()).await?;
+    let stack = Stack::up(StackOptions::for_test("soon-back").with_async().with_manual_rejoin()).await?;
     let ledger = stack.start_ledger().await?;
     wait_until_active(&stack, "iad").await?;
     // A promoted replica must already have the ledger's table.
@@ -99,7 +100,7 @@ async fn trigger_self_fence(stack: &Stack) -> TestResult {
 }
 
 async fn wait_for_reassert(stack: &Stack) -> TestResult {
-    let applied = |group: &bloodraven_types::Group| {
+    let applied = |group: &bloodraven_types::latest::Group| {
         let reassert = group.status.reassert.as_deref();
         reassert.is_some_and(|done| done.state == StepState::Applied && done.site.as_str() == "iad")
     };

@@ -4,10 +4,11 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Component, HoldPoint, Stack, StackOptions};
+use bloodraven_types::Reclone;
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome, ReclonePhase, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, Reclone};
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable;
 
 use crate::support::{
@@ -24,7 +25,7 @@ const CLONE_TIMEOUT: Duration = Duration::from_secs(120);
 /// spec: PF-TOP-03. report: B12
 #[tokio::test(flavor = "multi_thread")]
 async fn a_diverged_primary_rejoins_after_a_reclone() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("reclone").with_sidecars()).await?;
+    let stack = Stack::up(StackOptions::for_test("reclone").with_async().with_manual_rejoin()).await?;
     wait_until_active(&stack, "iad").await?;
     // The replicas may donate only if they were seen before the first table existed.
     let may_donate = |group: &Group| group.status.sites.iter().all(|site| site.full_copy.is_some());
@@ -113,7 +114,13 @@ async fn a_diverged_primary_rejoins_after_a_reclone() -> TestResult {
 /// report: B42
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_survives_topology_manager_restarts() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("reclone-killed").with_sidecars().with_gates()).await?;
+    let stack = Stack::up(
+        StackOptions::for_test("reclone-killed")
+            .with_async()
+            .with_manual_rejoin()
+            .with_gates(),
+    )
+    .await?;
     wait_until_active(&stack, "iad").await?;
     let rows = [
         "CREATE TABLE app.filling (id BIGINT AUTO_INCREMENT PRIMARY KEY, text LONGTEXT)",
