@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bloodraven_lab::Wait;
 use bloodraven_stack::{FailoverRequest, GroupObject};
-use bloodraven_types::Group;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::enums::Durability;
+use bloodraven_types::latest::Group;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, DynamicObject, ListParams, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};
@@ -393,7 +393,7 @@ impl Cluster<'_> {
             wait.retry().await?;
         }
         let now = self.group.read().await?;
-        let primary = now.status.active_site.context("the group has no primary")?;
+        let primary = now.base.status.active_site.context("the group has no primary")?;
         let (first, others): (Vec<_>, Vec<_>) = before.spec.sites.iter().partition(|site| site.name == primary);
         let survivor =
             |site: &&bloodraven_types::SiteSpec| format!("--survivor={}={}:{}", site.name, site.host, site.port);

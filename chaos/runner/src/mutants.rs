@@ -57,7 +57,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
             ..ProjectOptions::default()
         };
         let outcome = with_group(workspace, &extras, async |project| {
-            Ok(run_with_retries(project, scenario, true).await)
+            Ok(Box::pin(run_with_retries(project, scenario, true)).await)
         })?;
         let broken = match &outcome.result {
             Result::Failed(why) => why.iter().find(|why| {

@@ -58,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<
         for variant in &VARIANTS {
             println!("\n== {}", variant.name);
             variant.prepare(&group).await?;
-            let outcome = run_with_retries(project, &variant.of(&scenario), true).await;
+            let outcome = Box::pin(run_with_retries(project, &variant.of(&scenario), true)).await;
             println!("{}", outcome.table);
             outcomes.push(outcome);
         }

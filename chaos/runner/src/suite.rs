@@ -104,7 +104,7 @@ fn run_in_parallel(
                 };
                 let breaks = scenario.breaks();
                 println!("\n[{}/{}] {}: {breaks}", begun + 1, scenarios.len(), scenario.name);
-                let outcome = run_with_retries(project, scenario, was_whole).await;
+                let outcome = Box::pin(run_with_retries(project, scenario, was_whole)).await;
                 was_whole = outcome.has_passed();
                 let mut outcomes = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
                 outcomes.insert(number, outcome);

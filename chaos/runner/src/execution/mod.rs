@@ -9,7 +9,8 @@ use anyhow::{Context, bail};
 use bloodraven_lab::Wait;
 use bloodraven_stack::FailoverRequest;
 use bloodraven_types::enums::{EmergencyOutcome, Outcome, Phase};
-use bloodraven_types::{Group, PlannedFailover, RunId};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{PlannedFailover, RunId};
 use jiff::Timestamp;
 
 use crate::clients::{CANDIDATES, Clients};

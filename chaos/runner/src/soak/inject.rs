@@ -8,13 +8,12 @@ use bloodraven_stack::lab::{
     HttpFault, HttpRule, LinkFault, LinkHandle, MysqlAccount, ProcessName, ProcessState, RuleHandle,
 };
 use bloodraven_stack::{Component, PasswordFile};
-use kube::api::{DeleteParams, ObjectMeta, PostParams};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinSet;
 
 use super::step::{Action, Role};
-use super::testbed::{MAX_CONNECTIONS, Testbed, with_timeout};
+use super::testbed::{MAX_CONNECTIONS, Testbed, recreate_group, with_timeout};
 use super::workload::{MY_ISAM_ROWS, MY_ISAM_TABLE, TABLES, client_options};
 
 const IDLE_SESSIONS: usize = 100;
@@ -42,6 +41,7 @@ pub(super) enum Undo {
     RestorePassword,
     ResumeSite,
     StartServer,
+    Boot,
     ThawServer,
     StartSidecar,
     ThawSidecar,
@@ -145,7 +145,9 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
             run_plugin(bed, "pause", &[site]).await?;
             Undo::ResumeSite
         }
-        Action::ReapplyGroup => reapply_group(bed).await?,
+        Action::ReapplyGroup => recreate_group(&bed.groups(), bed.group_name(), |_| ())
+            .await
+            .map(|()| Undo::Nothing)?,
         Action::DeleteLease => {
             let lease = format!("mysql-{}-writer", bed.group_name());
             with_timeout(stack.kubectl(["delete", "lease", &lease, "--wait=false"])).await?;
@@ -176,6 +178,12 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
         Action::SlowDisk(ms) => set_sync_delay(bed, site, ms).await.map(|()| Undo::RestoreDisk)?,
         Action::ResetReplicas => Undo::Links(network.disturb_replicas_of(site, LinkFault::Reset)),
         Action::Bandwidth(mbit) => Undo::Links(network.disturb_replica(site, LinkFault::Bandwidth(mbit * 1_000_000))),
+        Action::AddSite(role) => Box::pin(bed.add_site(role)).await.map(|()| Undo::Nothing)?,
+        // Another step that has stopped the sidecar starts it again.
+        Action::KillServer if bed.has_volumes() && stack.sidecar_admin_address(site).is_err() => {
+            lab.lose_power(site).await.map(|()| Undo::StartServer)?
+        }
+        Action::KillServer if bed.has_volumes() => stack.lose_power(site).await.map(|()| Undo::Boot)?,
         Action::KillServer => lab.kill(&ProcessName::mysql(site)).await.map(|()| Undo::StartServer)?,
         Action::FreezeServer => lab.pause(&ProcessName::mysql(site)).await.map(|()| Undo::ThawServer)?,
         Action::KillSidecar => stack.kill_sidecar(site).await.map(|()| Undo::StartSidecar)?,
@@ -237,6 +245,10 @@ impl Undo {
             }
             Self::ResumeSite => run_plugin(bed, "resume", &[site]).await?,
             Self::StartServer => bed.start_server(site).await?,
+            Self::Boot => {
+                stack.start_sidecar(site)?;
+                bed.start_server(site).await?;
+            }
             // A sidecar kills a server that it cannot fence.
             Self::ThawServer if lab.process_state(&server)? == ProcessState::Stopped => bed.start_server(site).await?,
             Self::ThawServer => lab.resume(&server).await?,
@@ -389,20 +401,4 @@ async fn lock_replication_account(bed: &Testbed, site: &str) -> anyhow::Result<U
         let _ = bed.execute(site, &[format!("KILL {session}")]).await;
     }
     Ok(Undo::Sql(alter("UNLOCK")))
-}
-
-/// Does what a GitOps prune does: the new object has the same spec, and no status or annotations.
-async fn reapply_group(bed: &Testbed) -> anyhow::Result<Undo> {
-    let (groups, name) = (bed.groups(), bed.group_name());
-    let mut group = with_timeout(groups.get(name)).await?;
-    group.metadata = ObjectMeta {
-        name: Some(name.to_owned()),
-        ..ObjectMeta::default()
-    };
-    if let Some(fields) = group.data.as_object_mut() {
-        fields.remove("status");
-    }
-    with_timeout(groups.delete(name, &DeleteParams::default())).await?;
-    with_timeout(groups.create(&PostParams::default(), &group)).await?;
-    Ok(Undo::Nothing)
 }

@@ -12,6 +12,7 @@ mod inject;
 mod oracle;
 mod plan;
 mod random;
+mod reader;
 mod report;
 mod status;
 mod step;
@@ -108,9 +109,11 @@ async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) ->
 
 /// A healthy group with the plan's durability: the previous one if possible.
 async fn prepare(product: &Product, plan: &Plan, archives: bool, previous: Option<Testbed>) -> anyhow::Result<Testbed> {
-    if let Some(bed) =
-        previous.filter(|bed| !plan.needs_new_group() && bed.workload.ordered.acknowledged() < MAX_HISTORY)
-    {
+    if let Some(bed) = previous.filter(|bed| {
+        !plan.needs_new_group()
+            && bed.loses_power == plan.loses_power
+            && bed.workload.ordered.acknowledged() < MAX_HISTORY
+    }) {
         match bed.set_durability(plan.durability).await {
             Ok(()) => return Ok(bed),
             Err(error) => println!("the previous group is not healthy: {}", first_line(&error)),
@@ -119,7 +122,7 @@ async fn prepare(product: &Product, plan: &Plan, archives: bool, previous: Optio
     let started = Instant::now();
     let mut attempts = 1;
     loop {
-        match Box::pin(Testbed::start(product, plan.durability, archives)).await {
+        match Box::pin(Testbed::start(product, plan, archives)).await {
             Ok(bed) => {
                 println!("started a new group in {:.1?}", started.elapsed());
                 return Ok(bed);

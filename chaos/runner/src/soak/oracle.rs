@@ -31,6 +31,10 @@ pub(super) enum Oracle {
     ReadyMeansFailover,
     /// Every point since the first base backup can be restored, and has exactly the surviving writes up to it.
     Restorable,
+    /// A reader that follows the primary by GTID gets every acknowledged row, or an error. No GTID of it is assigned again.
+    ReaderSkipsNothing,
+    /// With `rejoin: Automatic`, a tail that the status calls never acknowledged needs no administrator.
+    TailRejoins,
 }
 
 /// A violated guarantee, with the evidence.

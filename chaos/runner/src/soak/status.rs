@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::enums::DivergentTail;
 use futures::StreamExt;
 use kube::api::{Api, DynamicObject};
 use kube::runtime::{WatchStreamExt, watcher};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 /// One version of the group object; `null` while the object does not exist.
@@ -66,6 +67,11 @@ impl Snapshot {
             .filter_map(|problem| problem["unfitFor"].as_array())
             .flatten()
             .any(|job| job == "Donor")
+    }
+
+    pub(super) fn has_unacknowledged_tail(&self, name: &str) -> bool {
+        self.list("/status/sites")
+            .any(|site| site["name"] == name && site["divergentTail"] == json!(DivergentTail::NeverAcknowledged))
     }
 
     /// The status's messages for administrators, one on each line.

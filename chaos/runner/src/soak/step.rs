@@ -45,6 +45,8 @@ pub(super) enum Action {
     /// The other candidate and the DR site exchange their roles in the spec.
     SwapRoles,
     Reclone,
+    /// An empty fourth site joins with this role.
+    AddSite(&'static str),
 
     MyIsamTable,
     MemoryTable,
@@ -247,6 +249,7 @@ impl fmt::Display for Step {
             Action::DeleteLease => "delete the write Lease".to_owned(),
             Action::SwapRoles => "swap the roles of the other candidate and the DR site".to_owned(),
             Action::Reclone => format!("request a reclone of {site}"),
+            Action::AddSite(role) => format!("add an empty {role} site"),
             Action::MyIsamTable => "create and fill a MyISAM table".to_owned(),
             Action::MemoryTable => "create a MEMORY table and keep reading it on every site".to_owned(),
             Action::ConnectionPressure => "lower max_connections and open 30 connections a second".to_owned(),

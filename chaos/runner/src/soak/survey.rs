@@ -8,7 +8,6 @@ use bloodraven_ledger::ordered::{self, AnomalyKind, Snapshot, Verdict};
 use mysql_async::prelude::Queryable;
 
 use super::oracle::{self, Oracle, Violation};
-use super::step::Role;
 use super::testbed::{Testbed, with_timeout};
 use super::workload::{Commit, TABLES};
 
@@ -49,7 +48,7 @@ impl SiteData {
         let lost_rows = oracle::lost_commits(&commits, &stored);
         Ok(Self {
             name: site.to_owned(),
-            is_candidate: site != bed.site(Role::DisasterRecovery)?,
+            is_candidate: bed.is_candidate(site)?,
             executed: executed.parse()?,
             purged: purged.parse()?,
             has_gap: oracle::has_gap(&commits, &lost_rows),

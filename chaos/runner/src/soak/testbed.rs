@@ -8,16 +8,21 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bloodraven_ledger::ordered::Tables;
-use bloodraven_stack::lab::{ProcessName, ProcessState, SiteRole};
+use bloodraven_stack::lab::{Lab, ProcessName, ProcessState, SiteOptions, SiteRole};
 use bloodraven_stack::{Component, Stack, StackOptions, Storage};
 use bloodraven_types::enums::Durability;
 use kube::ResourceExt;
-use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
+use kube::api::{
+    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, ObjectMeta, Patch, PatchParams,
+    PostParams,
+};
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
+use super::plan::Plan;
+use super::reader::{self, Reader};
 use super::status::GroupWatch;
 use super::step::Role;
 use super::workload::{self, Workload};
@@ -28,6 +33,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(25);
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Room for the idle sessions, and for commits that hang after their clients have given up.
 pub(super) const MAX_CONNECTIONS: u32 = 400;
+/// The site that a plan can add.
+const NEW_SITE: &str = "sjc";
 
 /// Where the product under test is.
 pub(super) struct Product {
@@ -40,6 +47,7 @@ pub(super) struct Product {
 /// Everything stops when this is dropped.
 pub(super) struct Testbed {
     pub(super) workload: Workload,
+    pub(super) reader: Reader,
     pub(super) group: GroupWatch,
     pub(super) stack: Stack,
     client: kube::Client,
@@ -47,7 +55,10 @@ pub(super) struct Testbed {
     recovery_site: Mutex<String>,
     /// Bound and not listening, so that it refuses connections and no other process can get the port.
     closed_port: TcpSocket,
+    /// The spec of [`NEW_SITE`], until it is added.
+    spare_site: Mutex<Option<Value>>,
     pub(super) rejoins: bool,
+    pub(super) loses_power: bool,
 }
 
 /// The result of a `kubectl bloodraven` command.
@@ -58,16 +69,15 @@ pub(super) struct PluginOutput {
 
 impl Testbed {
     /// Starts a group with sidecars, guards and the write lease, and its clients.
-    pub(super) async fn start(product: &Product, durability: Durability, archives: bool) -> anyhow::Result<Self> {
+    pub(super) async fn start(product: &Product, plan: &Plan, archives: bool) -> anyhow::Result<Self> {
         // A fenced source waits five minutes for its target by default, which would be a promised outage. A drain that runs into
         // its limit is a fault, and has to last longer than any outage that the oracles accept.
         let limits = json!({ "maxLagWait": "10s", "drainTimeout": "2m" });
-        let mut options = StackOptions::for_test("soak")
-            .with_sidecars()
+        let mut options = StackOptions::for_tool("soak")
             .with_network()
             .with_api_faults()
             .with_own_users()
-            .with_spec("durability", json!(durability))
+            .with_spec("durability", json!(plan.durability))
             .with_spec("plannedFailover", limits);
         // An earlier release may have no proxy.
         if product.binary_dir.join(Component::Proxy.name()).exists() {
@@ -76,8 +86,8 @@ impl Testbed {
         if archives {
             options = options.with_backup(Storage::S3);
         }
-        if product.rejoins {
-            options = options.with_automatic_rejoin();
+        if !product.rejoins {
+            options = options.with_manual_rejoin();
         }
         options.binary_dir = Some(product.binary_dir.clone());
         options.checkout = Some(product.checkout.clone());
@@ -86,9 +96,38 @@ impl Testbed {
             .lab
             .mysqld_config
             .push(format!("max_connections={MAX_CONNECTIONS}"));
-        let stack = Box::pin(Stack::up(options)).await?;
-        let primary = stack.wait_until_settled().await?;
+        options.lab.power_losses = plan.loses_power && Lab::can_lose_power();
+        if options.lab.power_losses != plan.loses_power {
+            println!("skipped: power losses need root and a loop device, so servers are only killed");
+        }
+        if plan.adds_site() {
+            options
+                .lab
+                .sites
+                .push(SiteOptions::new(NEW_SITE, SiteRole::DisasterRecovery));
+        }
+        let stack = Box::pin(Stack::provision(options)).await?;
+        // An archive belongs to one group object, and the first one may be replaced.
+        stack.start_components_except(&[Component::Backup]).await?;
+        let client = stack.lab().kube_client("admin").await?;
+        let (mut primary, mut spare_site) = (stack.wait_until_settled().await?, None);
+        if plan.adds_site() {
+            // A sidecar is ready only as part of a group, and no site can be removed from one. So the group is created again.
+            stack.kill_sidecar(NEW_SITE).await?;
+            stack.lab().kill(&ProcessName::mysql(NEW_SITE)).await?;
+            let remove_last =
+                |spec: &mut Value| spare_site = spec.get_mut("sites").and_then(|sites| sites.as_array_mut()?.pop());
+            recreate_group(&groups(&client, &stack), &stack.key().name, remove_last).await?;
+            if plan.durability == Durability::SemiSync {
+                stack.wait_for_semi_sync().await?;
+            }
+            primary = stack.active_site().await?;
+        }
+        if archives {
+            stack.start(Component::Backup).await?;
+        }
         execute(&stack, &primary, &workload::schema(&stack.lab().credentials().app.user)).await?;
+        execute(&stack, &primary, &reader::account(&stack)).await?;
         let tables = Tables::new("app", "ledger")?;
         with_timeout(tables.prepare(&mut connect(&stack, &primary).await?)).await?;
 
@@ -98,18 +137,48 @@ impl Testbed {
             .iter()
             .find(|node| node.role == SiteRole::DisasterRecovery);
         let recovery_site = Mutex::new(recovery_site.context("the lab has no DR site")?.site.clone());
-        let client = stack.lab().kube_client("admin").await?;
         let closed_port = TcpSocket::new_v4()?;
         closed_port.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         Ok(Self {
             workload: Workload::start(&stack, tables),
+            reader: Reader::start(&stack),
             group: GroupWatch::start(groups(&client, &stack)),
             stack,
             client,
             recovery_site,
             closed_port,
+            spare_site: Mutex::new(spare_site),
             rejoins: product.rejoins,
+            loses_power: plan.loses_power,
         })
+    }
+
+    /// Whether a site can lose power.
+    pub(super) fn has_volumes(&self) -> bool {
+        self.stack.lab().sites().iter().all(|node| node.volume().is_some())
+    }
+
+    /// Starts the spare site on an empty volume, and adds it to the spec.
+    pub(super) async fn add_site(&self, role: &str) -> anyhow::Result<()> {
+        self.stack.replace_volume(NEW_SITE).await?;
+        let spare = self.spare_site.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut site = spare.context("the lab has no spare site")?;
+        *site.get_mut("role").context("the site has no role")? = json!(role);
+        let mut sites = self.site_specs()?;
+        sites.push(site);
+        self.patch_spec(json!({ "sites": sites })).await
+    }
+
+    pub(super) fn is_candidate(&self, name: &str) -> anyhow::Result<bool> {
+        let mut sites = self.site_specs()?.into_iter();
+        let has = |site: &Value, field: &str, value: &str| site.get(field).is_some_and(|own| own == value);
+        Ok(sites.any(|site| has(&site, "name", name) && has(&site, "role", "PrimaryCandidate")))
+    }
+
+    fn site_specs(&self) -> anyhow::Result<Vec<Value>> {
+        let group = self.group.latest();
+        let sites = group.json().pointer("/spec/sites").and_then(Value::as_array);
+        sites.cloned().context("the group has no sites")
     }
 
     pub(super) async fn start_server(&self, site: &str) -> anyhow::Result<()> {
@@ -134,7 +203,9 @@ impl Testbed {
     }
 
     pub(super) fn sites(&self) -> Vec<String> {
-        self.stack.lab().sites().iter().map(|node| node.site.clone()).collect()
+        let has_spare = self.spare_site.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let names = self.stack.lab().sites().iter().map(|node| node.site.clone());
+        names.filter(|name| !has_spare || name != NEW_SITE).collect()
     }
 
     /// The site that has this role now. The primary is the site that last acknowledged a write through the Service.
@@ -156,14 +227,7 @@ impl Testbed {
 
     /// Makes this site the DR site, and all others candidates.
     pub(super) async fn set_recovery_site(&self, name: &str) -> anyhow::Result<()> {
-        let sites = self
-            .group
-            .latest()
-            .json()
-            .pointer("/spec/sites")
-            .and_then(Value::as_array)
-            .cloned();
-        let mut sites = sites.context("the group has no sites")?;
+        let mut sites = self.site_specs()?;
         for site in sites.iter_mut().filter_map(Value::as_object_mut) {
             let is_chosen = site.get("name").is_some_and(|own| own == name);
             site.insert(
@@ -338,6 +402,26 @@ async fn execute(stack: &Stack, site: &str, statements: &[impl AsRef<str>]) -> a
             .await
             .with_context(|| format!("{} on {site}", start()))?;
     }
+    Ok(())
+}
+
+/// Does what a GitOps prune does: the new object has the changed spec, and no status or annotations.
+pub(super) async fn recreate_group(
+    groups: &Api<DynamicObject>,
+    name: &str,
+    change: impl FnOnce(&mut Value),
+) -> anyhow::Result<()> {
+    let mut group = with_timeout(groups.get(name)).await?;
+    group.metadata = ObjectMeta {
+        name: Some(name.to_owned()),
+        ..ObjectMeta::default()
+    };
+    if let Some(fields) = group.data.as_object_mut() {
+        fields.remove("status");
+        fields.get_mut("spec").map(change);
+    }
+    with_timeout(groups.delete(name, &DeleteParams::default())).await?;
+    with_timeout(groups.create(&PostParams::default(), &group)).await?;
     Ok(())
 }
 

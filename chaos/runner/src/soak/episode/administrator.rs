@@ -43,6 +43,10 @@ impl Episode<'_> {
                 // A failover is not a repair, and a paused site would stay out of service in later episodes.
                 commands
                     .retain(|command| !done.contains(command) && !has_verb(command, &["choose", "promote", "pause"]));
+                let automatic = self.sites_left_to_policy();
+                commands.retain(|command| {
+                    !has_verb(command, &["reclone"]) || !command.iter().any(|word| automatic.contains(word))
+                });
                 if let Some(command) = commands.into_iter().next()
                     && self.run_command(&command).await?.is_ok()
                 {
@@ -53,6 +57,7 @@ impl Episode<'_> {
             }
         }
         self.log(format!("the group is not healthy: {}", self.status_line()));
+        self.check_tails_rejoined();
         // An outage that began during the repair must be checked too.
         self.observe(Duration::ZERO).await?;
         Ok(false)

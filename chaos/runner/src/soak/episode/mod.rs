@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! conditions ─► for each round: steps ─► writes resume ─► rows ─► undo ─► rows ─► harm ─► repair, unless stacked
-//!            ─► undo conditions ─► repair ─► replicas' rows and contents ─► restores
+//!            ─► the reader's rows ─► undo conditions ─► repair ─► replicas' rows and contents ─► restores
 //! ```
 
 mod administrator;
@@ -10,9 +10,11 @@ mod faults;
 mod harm;
 mod lifecycle;
 mod outage;
+mod reader;
 mod readiness;
 mod restores;
 mod rows;
+mod tails;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -126,7 +128,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, seed: u64, number: u32, slac
             violations: Vec::new(),
             error: None,
             repair_failed: false,
-            is_group_reusable: !plan.leaves_group_changed(),
+            is_group_reusable: !plan.leaves_group_changed() && !plan.adds_site(),
             log: Vec::new(),
         },
     };
@@ -175,6 +177,7 @@ impl Episode<'_> {
             self.outcome.is_group_reusable = false;
             return Ok(());
         }
+        self.check_reader().await?;
         if plan.leaves_group_changed() {
             return self.check_replicas().await;
         }

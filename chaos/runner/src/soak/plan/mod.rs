@@ -30,16 +30,36 @@ pub(super) struct Plan {
     pub(super) rounds: Vec<Vec<Step>>,
     /// Whether each round starts as soon as writes have resumed, before anything was repaired.
     pub(super) is_stacked: bool,
+    /// Whether each kill of a server is a power loss, which also stops its sidecar and discards what was not synced.
+    pub(super) loses_power: bool,
 }
 
 impl Plan {
     pub(super) fn generate(seed: u64, episode: u32) -> Self {
         let random = &mut Random::new(seed, episode);
-        match random.below(10) {
+        let mut plan = match random.below(10) {
             0..=2 => stacked::crashes(random),
             3 | 4 => stacked::troubled_replicas(random),
             5 | 6 => stacked::maintenance(random),
             _ => Self::unusual_settings(random),
+        };
+        // MyISAM does not survive a power loss.
+        plan.loses_power = random.chance(40) && !plan.has(|action| action == Action::MyIsamTable);
+        if plan.is_stacked && random.chance(25) {
+            plan.add_site(random);
+        }
+        plan
+    }
+
+    /// Adds a site just before the first round, which then meets its clone.
+    fn add_site(&mut self, random: &mut Random) {
+        let is_excluded = self.has(|action| matches!(action, Action::SwapRoles | Action::ReplaceVolume));
+        if let Some(round) = self.rounds.first_mut().filter(|_| !is_excluded) {
+            if let Some(first) = round.first_mut() {
+                first.delay += Duration::from_secs(random.pick([0, 2, 4]));
+            }
+            let role = random.pick(["DisasterRecovery", "PrimaryCandidate"]);
+            round.insert(0, Action::AddSite(role).at(Primary));
         }
     }
 
@@ -50,6 +70,7 @@ impl Plan {
             conditions: Vec::new(),
             rounds: Vec::new(),
             is_stacked: false,
+            loses_power: false,
         };
         let count = random.pick([1, 2, 2, 3]);
         while plan.conditions.len() < count {
@@ -80,7 +101,15 @@ impl Plan {
     /// A reset of the binary log is hardest to detect in a group that has had only one primary and few transactions. An empty
     /// site has to apply the whole history, and needs binary logs that no clone or purge has shortened.
     pub(super) fn needs_new_group(&self) -> bool {
-        self.resets_binary_logs() || self.steps().any(|step| step.action == Action::ReplaceVolume)
+        self.resets_binary_logs() || self.adds_site() || self.has(|action| action == Action::ReplaceVolume)
+    }
+
+    pub(super) fn adds_site(&self) -> bool {
+        self.has(|action| matches!(action, Action::AddSite(_)))
+    }
+
+    pub(super) fn has(&self, is_wanted: impl Fn(Action) -> bool) -> bool {
+        self.steps().any(|step| is_wanted(step.action))
     }
 
     pub(super) fn resets_binary_logs(&self) -> bool {
@@ -207,6 +236,9 @@ impl fmt::Display for Plan {
         write!(formatter, "  durability: {}", self.durability)?;
         if self.is_stacked {
             formatter.write_str(", no repairs between rounds")?;
+        }
+        if self.loses_power {
+            formatter.write_str(", each kill of mysqld is a power loss")?;
         }
         for step in &self.conditions {
             write!(formatter, "\n  first: {step}")?;

@@ -59,6 +59,7 @@ fn plan(conditions: Vec<Step>, rounds: Vec<Vec<Step>>, random: &mut Random) -> P
         conditions,
         rounds,
         is_stacked: true,
+        loses_power: false,
     }
 }
 
