@@ -16,7 +16,8 @@ use bloodraven_stack::{Drill, RunningLedger, SiteLink, Stack, StackOptions};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::enums::ConvergenceState;
-use bloodraven_types::{EmergencyFailover, Group, RunId};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, RunId};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use serde::Serialize;
@@ -131,13 +132,13 @@ pub(crate) fn run(workspace: &Workspace, times: usize) -> anyhow::Result<()> {
 }
 
 fn options(workspace: &Workspace, programs: &std::path::Path, hint: &str, by: AcknowledgedBy) -> StackOptions {
-    let options = StackOptions::for_test(hint).with_defaults();
+    let options = StackOptions::for_tool(hint).with_manual_rejoin().with_cooldown();
     StackOptions {
         binary_dir: Some(PathBuf::from(programs)),
         checkout: Some(workspace.root().to_owned()),
         ..match by {
-            AcknowledgedBy::PrimaryOnly => options,
-            AcknowledgedBy::AnotherSite => options.with_semi_sync(),
+            AcknowledgedBy::PrimaryOnly => options.with_async(),
+            AcknowledgedBy::AnotherSite => options,
         }
     }
 }

@@ -7,8 +7,8 @@ use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_types::Group;
 use bloodraven_types::enums::ReclonePhase;
+use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use super::switchover::{HOME, REMOTE};
@@ -39,10 +39,7 @@ async fn measure(workspace: &Workspace, megabytes: u32) -> anyhow::Result<()> {
     let options = StackOptions {
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::for_test("bench")
-            .with_sidecars()
-            .with_semi_sync()
-            .with_automatic_rejoin()
+        ..StackOptions::for_tool("bench")
     };
     let stack = Box::pin(Stack::up(options)).await?;
     stack.wait_until_settled().await?;

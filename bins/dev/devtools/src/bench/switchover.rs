@@ -71,17 +71,13 @@ fn stack_options(workspace: &Workspace, setup: Setup, mysqld_config: Vec<String>
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
         network: setup.rtt_ms > 0,
-        ..StackOptions::for_test("bench").with_sidecars()
+        ..StackOptions::for_tool("bench").with_manual_rejoin()
     };
     options.lab.mysqld_config = mysqld_config;
     if setup.cache {
         options = options.with_cache(CacheImplementation::Valkey, json!({ "onSyncTimeout": "Fail" }));
     }
-    if setup.semi_sync {
-        options.with_semi_sync()
-    } else {
-        options
-    }
+    if setup.semi_sync { options } else { options.with_async() }
 }
 
 /// Runs one planned failover under load. The load stops afterwards, so that it does not slow the floor down.

@@ -1,7 +1,11 @@
 //! An S3 server with TLS and static keys, in a namespace that outlives the group's.
 
+use std::path::Path;
+
+use anyhow::Context;
 use bloodraven_chaos::environment::docker;
 use bloodraven_lab::random_hex;
+use bloodraven_server_binaries::files;
 use serde_json::{Value, json};
 
 use super::client::Client;
@@ -61,6 +65,22 @@ impl Bucket {
              backup.credentialsSecret={CREDENTIALS_SECRET},backup.caSecret={CA_SECRET}",
             self.endpoint
         ))
+    }
+
+    /// Writes the files from which the manual creates its Secrets. Returns the values that differ from a provider's bucket.
+    pub(super) fn write_files(&self, client: &Client, directory: &Path) -> anyhow::Result<String> {
+        let [key, credentials, ca] = &self.secrets;
+        client.send(&["create"], ca)?;
+        let key = key.pointer("/stringData/key").and_then(Value::as_str);
+        files::write_private(&directory.join("generated.key"), key.context("no key")?.as_bytes())?;
+        let variables = credentials
+            .get("stringData")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten();
+        let lines = variables.flat_map(|(name, value)| [name, "=", value.as_str().unwrap_or_default(), "\n"]);
+        files::write_private(&directory.join("bucket.env"), String::from_iter(lines).as_bytes())?;
+        Ok(format!("backup.endpoint={},backup.caSecret={CA_SECRET}", self.endpoint))
     }
 
     pub(super) fn remove(self) -> anyhow::Result<()> {

@@ -16,10 +16,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     kubeconfig: PathBuf,
-    kubectl: PathBuf,
-    helm: PathBuf,
-    plugin: PathBuf,
-    charts: PathBuf,
+    pub(super) kubectl: PathBuf,
+    pub(super) helm: PathBuf,
+    pub(super) plugin: PathBuf,
+    pub(super) charts: PathBuf,
     pub(super) namespace: String,
 }
 
@@ -99,16 +99,7 @@ impl Client {
             .args(["upgrade", "--install", release])
             .arg(self.charts.join(chart));
         command.args(["--create-namespace", "--timeout=10m"]);
-        for value in values {
-            command.args([
-                if value.ends_with("=true") {
-                    "--set"
-                } else {
-                    "--set-string"
-                },
-                value,
-            ]);
-        }
+        command.args(value_flags(values));
         capture_stdout(&mut command).map(drop)
     }
 
@@ -176,6 +167,15 @@ impl Client {
             .args(["--namespace", &self.namespace]);
         command
     }
+}
+
+/// Helm's flags for `key=value` pairs. Only `true` is not a string.
+pub(super) fn value_flags(values: &[impl AsRef<str>]) -> Vec<String> {
+    let flag = |value: &str| {
+        let kind = if value.ends_with("=true") { "set" } else { "set-string" };
+        format!("--{kind}={value}")
+    };
+    values.iter().map(|value| flag(value.as_ref())).collect()
 }
 
 /// Runs a command and returns its standard output. If it fails, the error includes its standard error.

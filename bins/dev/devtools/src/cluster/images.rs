@@ -33,7 +33,7 @@ pub(crate) struct Images {
     /// MySQL 8.4.
     pub(super) older_mysql: Option<String>,
     pub(super) nats: Option<String>,
-    /// The S3 server of `--restore`.
+    /// The S3 server for backups. Only the local cluster has one.
     pub(super) s3: Option<String>,
 }
 

@@ -22,17 +22,6 @@ const ROLLOUT_STEPS: [&str; 3] = ["restarting", "failing over", "phase:"];
 pub(super) struct Group<'a>(pub(super) &'a Client);
 
 impl Group<'_> {
-    /// Requests a planned failover with the annotation, and waits until it has succeeded.
-    pub(super) fn fail_over(self, site: &str) -> anyhow::Result<()> {
-        let request = format!("bloodraven.shipstream.io/planned-failover={site}");
-        self.expect_one_planned_failover(|| {
-            self.0.kubectl(&["annotate", "mysqlfailovergroup", GROUP, &request])?;
-            self.wait_for("{.status.plannedFailover.result.outcome}", |outcome| {
-                !outcome.is_empty()
-            })
-        })
-    }
-
     /// Evicts the primary's pod as `kubectl drain` does, and checks that the disruption budget protects the other
     /// sites meanwhile.
     pub(super) fn evict_primary(self) -> anyhow::Result<()> {
@@ -74,13 +63,21 @@ impl Group<'_> {
 
     /// Kills the primary's mysqld, and waits for the emergency failover.
     pub(super) fn kill_primary(self) -> anyhow::Result<()> {
+        let pod = pod(&self.primary()?);
+        let kill = "kill -9 $(cat /run/mysqld/mysqld.pid)";
+        // The sidecar's image has no shell.
+        self.lose_primary(|| {
+            self.0
+                .kubectl(&["exec", &pod, "--container=mysql", "--", "/bin/sh", "-c", kill])
+        })
+    }
+
+    /// Waits for the emergency failover that `kill` causes, and for the former primary.
+    pub(super) fn lose_primary(self, kill: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<()> {
         let before = self.field("{.status.emergency.runID}")?;
         let site = self.primary()?;
-        let kill = "kill -9 $(cat /run/mysqld/mysqld.pid)";
-        // The sidecar's image has no shell, and the shell in the MySQL container may die with the container.
-        let killed = self
-            .0
-            .kubectl(&["exec", &pod(&site), "--container=mysql", "--", "/bin/sh", "-c", kill]);
+        // The shell in the MySQL container may die with the container.
+        let killed = kill();
         self.wait_for("{.status.emergency.runID}", |run| run != before)
             .with_context(|| format!("the result of the kill was {killed:?}"))?;
         self.wait_for("{.status.emergency.result.outcome}", |outcome| !outcome.is_empty())?;

@@ -5,6 +5,7 @@ mod client;
 mod images;
 mod local;
 mod maintenance;
+mod manual;
 mod nodes;
 pub(crate) mod rejoin;
 mod secrets;
@@ -109,7 +110,8 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
     }
     let mut images = Images::from_local_build(workspace, &options.image)?;
     images.older_bloodraven.clone_from(&options.old_image);
-    images.s3 = options.restore.then(images::build_s3_server).transpose()?;
+    let takes_backups = !options.rejoin && options.upgrade_from.is_none();
+    images.s3 = takes_backups.then(images::build_s3_server).transpose()?;
     let cluster = up(&options.name, 1, &images)?;
     let outcome = test::run(&Client::new(workspace, &cluster.kubeconfig())?, &images, options);
     if options.keep {

@@ -13,9 +13,9 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Executes its argument as `root`, in a server's container.
 const AS_ROOT: &str = r#"MYSQL_PWD=$(cat /etc/mysql-accounts/root-password) mysql --no-defaults --host=127.0.0.1 \
     --user=root --skip-column-names --execute="$0""#;
-/// Prints every value of every generic Secret, except the user names.
+/// Prints every value of every generic Secret, except the user names and the SQL.
 const PASSWORDS: &str = r#"-o=go-template={{range .items}}{{range $key, $value := .data}}
-    {{if not (eq $key "username" "replication-username")}}{{base64decode $value}}{{end}} {{end}}{{end}}"#;
+    {{if not (eq $key "username" "replication-username" "accounts.sql")}}{{base64decode $value}}{{end}} {{end}}{{end}}"#;
 
 /// Rotates the controllers' password as the manual describes, and restarts a replica while the Secret is outdated.
 pub(super) fn rotate_password(client: &Client) -> anyhow::Result<()> {

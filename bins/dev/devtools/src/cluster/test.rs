@@ -1,5 +1,6 @@
 //! Tests the lifecycle of both charts as an administrator uses them, from installation to removal.
 
+mod guides;
 mod restore;
 
 use std::io::{BufRead, BufReader, Write};
@@ -22,17 +23,24 @@ const CRD_NAME: &str = "mysqlfailovergroups.shipstream.io";
 const NO_COOLDOWN: &str = "spec.failoverCooldown=0s";
 /// The value that adds the proxies. The rollout after it creates their account.
 const WITH_PROXY: &str = "proxy.enabled=true";
+/// Changes the servers' memory and adds the account of `verify`, and lets a hook restart the servers for both.
+const WITH_ROLLOUT: [&str; 3] = [
+    "rollout.afterUpgrade=true",
+    "verify.schedule=@yearly",
+    "mysql.resources.limits.memory=1536Mi",
+];
 const SEMI_SYNC: &str = "spec.durability=SemiSync";
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);
 /// The kinds that the charts keep on purpose, as their notes say, so that the data can be reused.
 const RETAINED_KINDS: &str = "persistentvolumeclaims,secrets";
-/// Objects that every namespace has, and the Lease that records the last writer, which is kept with the data.
-const EXPECTED_LEFTOVERS: [&str; 3] = [
+/// Objects that every namespace has, and the Leases that record the last writer and the sites' problems, which are kept with the data.
+const EXPECTED_LEFTOVERS: [&str; 4] = [
     "configmap/kube-root-ca.crt",
     "serviceaccount/default",
     "lease.coordination.k8s.io/mysql-orders-writer",
+    "lease.coordination.k8s.io/mysql-orders-problems",
 ];
 
 /// Runs the test, and prints the elapsed time after each step.
@@ -58,30 +66,12 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         had_definition: exists("crd", CRD_NAME)?,
         started: Instant::now(),
     };
-    let writer = match &options.upgrade_from {
-        None if options.rejoin => return steps.test_rejoin(),
-        None if options.restore => return steps.test_restore(),
-        Some(checkout) => steps.test_upgrade(checkout)?,
-        None => steps.test_maintenance()?,
-    };
-    let group = Group(client);
-    steps.report(
-        "a session survived a failover behind the proxy",
-        check_proxy(&writer, group),
-    )?;
-    steps.measure(&writer, "a rotated password survived a restart", || {
-        secrets::rotate_password(client)
-    })?;
-    steps.measure(&writer, "an upgrade rolled itself out", || {
-        steps.upgrade_with_hook(&writer)
-    })?;
-    steps.report(
-        "the scheduled comparison finds equal sites",
-        run_cron_job(client, "verify"),
-    )?;
-    steps.report("the group uses SemiSync", steps.enable_semi_sync())?;
-    steps.measure(&writer, "a killed primary was replaced", || group.kill_primary())?;
-    steps.finish(&writer)
+    match &options.upgrade_from {
+        None if options.rejoin => steps.test_rejoin(),
+        None if options.restore => steps.test_restore(),
+        None => steps.test_guides(),
+        Some(checkout) => steps.test_upgraded_group(&steps.test_upgrade(checkout)?),
+    }
 }
 
 fn check_proxy(writer: &Writer<'_>, group: Group<'_>) -> anyhow::Result<String> {
@@ -128,6 +118,18 @@ fn check_version(writer: &Writer<'_>) -> anyhow::Result<String> {
     Ok(format!(" {}", version.trim()))
 }
 
+/// Checks the settings that follow the memory limit of `WITH_ROLLOUT`.
+fn check_sizes(writer: &Writer<'_>) -> anyhow::Result<()> {
+    let sizes =
+        writer.query("SELECT @@innodb_buffer_pool_size >> 20, @@innodb_redo_log_capacity >> 20, @@max_connections")?;
+    if sizes.trim() != "768\t384\t384" {
+        bail!(
+            "the primary's buffer pool, redo log and connection limit are {sizes:?}, expected 768 MiB, 384 MiB and 384"
+        );
+    }
+    Ok(())
+}
+
 struct Steps<'a> {
     client: &'a Client,
     images: &'a Images,
@@ -156,31 +158,26 @@ impl<'a> Steps<'a> {
         )
     }
 
-    /// Installs this release, moves the primary in each way, and upgrades MySQL.
-    fn test_maintenance(&self) -> anyhow::Result<Writer<'a>> {
-        self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
+    /// Operates a group that an earlier release has installed, and uninstalls everything.
+    fn test_upgraded_group(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
+        let group = Group(self.client);
         self.report(
-            "the group is Ready on MySQL 8.4",
-            self.install_group(self.images.older_mysql.as_ref(), &[]),
+            "a session survived a failover behind the proxy",
+            check_proxy(writer, group),
         )?;
-        let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
+        self.measure(writer, "a rotated password survived a restart", || {
+            secrets::rotate_password(self.client)
+        })?;
+        self.measure(writer, "an upgrade rolled itself out", || {
+            self.upgrade_with_hook(writer)
+        })?;
         self.report(
-            "an application writes through the primary's Service",
-            writer.query("SET time_zone = 'UTC'"),
+            "the scheduled comparison finds equal sites",
+            run_cron_job(self.client, "verify"),
         )?;
-        self.measure(&writer, "a planned failover moved the primary", || {
-            group.fail_over("pdx")
-        })?;
-        // The next two steps are within the cooldown of the one before.
-        self.measure(&writer, "the primary's pod was evicted", || group.evict_primary())?;
-        self.measure(&writer, "the primary's pod was deleted", || group.delete_primary())?;
-        self.report("both releases are upgraded", self.upgrade())?;
-        self.measure(&writer, "a rollout that was killed at each step completed", || {
-            group.roll_out()
-        })?;
-        self.report("the primary runs MySQL", check_version(&writer))?;
-        self.report("doctor finds no problem", group.inspect_as_root())?;
-        Ok(writer)
+        self.report("the group uses SemiSync", self.enable_semi_sync())?;
+        self.measure(writer, "a killed primary was replaced", || group.kill_primary())?;
+        self.finish(writer)
     }
 
     /// Installs an earlier release, upgrades it with the same values, and then follows the advice of `doctor`.
@@ -234,28 +231,11 @@ impl<'a> Steps<'a> {
         Ok(format!(", {} is writable", group.primary()?))
     }
 
-    /// Upgrades the controllers, and changes the servers' image, which restarts no server.
-    fn upgrade(&self) -> anyhow::Result<String> {
-        self.install_controllers(&["settings.leader\\.lease-duration=6s"])?;
-        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN, WITH_PROXY])
-    }
-
-    /// Changes the servers' memory and adds the account of `verify`, both of which need a restart.
     fn upgrade_with_hook(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
-        let changes = [
-            NO_COOLDOWN,
-            WITH_PROXY,
-            "rollout.afterUpgrade=true",
-            "verify.schedule=@yearly",
-            "mysql.resources.limits.memory=1536Mi",
-        ];
+        let changes = [&[NO_COOLDOWN, WITH_PROXY][..], &WITH_ROLLOUT].concat();
         self.install_group(self.images.mysql.as_ref(), &changes)
             .with_context(|| self.client.diagnostics())?;
-        let pool = writer.query("SELECT @@innodb_buffer_pool_size >> 20")?;
-        if pool.trim() != "768" {
-            bail!("the primary's buffer pool has {pool} MiB, expected 768");
-        }
-        Ok(())
+        check_sizes(writer)
     }
 
     fn test_restore(&self) -> anyhow::Result<()> {

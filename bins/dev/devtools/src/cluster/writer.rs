@@ -59,6 +59,8 @@ impl<'a> Writer<'a> {
                         "image": image.trim(),
                         "imagePullPolicy": "IfNotPresent",
                         "command": ["/bin/sh", "-c", SCRIPT],
+                        // Without a request, the writer starves while other pods start, which would count as an outage.
+                        "resources": { "requests": { "cpu": "50m" } },
                         "env": [{ "name": "HOST", "value": service }, { "name": "PASSWORD", "valueFrom": password }],
                     }],
                 },

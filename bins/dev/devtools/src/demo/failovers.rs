@@ -13,8 +13,9 @@ use bloodraven_stack::{
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Demo;
 use bloodraven_tasks::heartbeat::Heartbeat;
+use bloodraven_types::Phase;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::{Group, Phase};
+use bloodraven_types::latest::Group;
 use serde_json::json;
 
 use super::outcome::{CacheOutcome, ClientErrors, LedgerOutcome, Outcome, PhaseOutcome, RunOutcome};
@@ -119,14 +120,16 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
     let mut stack_options = StackOptions {
         binary_dir: Some(programs),
         checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::new(&format!("demo-{}", std::process::id())).with_proxies(1)
+        ..StackOptions::new(&format!("demo-{}", std::process::id()))
+            .with_async()
+            .with_proxies(1)
     };
     if !options.without_cache {
         let program = CacheImplementation::real_dragonfly().unwrap_or(CacheImplementation::Valkey);
         stack_options = stack_options.with_cache(program, json!({ "onSyncTimeout": "Fail" }));
     }
-    if !options.without_sidecars {
-        stack_options = stack_options.with_sidecars().with_automatic_rejoin();
+    if options.without_sidecars {
+        stack_options = stack_options.without_sidecars();
     }
     let heartbeat = Heartbeat::begin("starting the servers");
     let stack = Box::pin(Stack::up(stack_options)).await?;

@@ -49,7 +49,8 @@ pub(super) async fn run_demo(workspace: &Workspace) -> Result<Stack> {
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
         ..StackOptions::new(&format!("demo-{}", std::process::id()))
-            .with_sidecars()
+            .with_async()
+            .with_manual_rejoin()
             .with_network()
             .with_backup(Storage::S3)
     };
@@ -142,7 +143,7 @@ impl Scenario<'_> {
             .gtid_set;
 
         println!("killing mysqld of {source} with SIGKILL");
-        let previous = stack.read_group().await?.status.emergency.map(|run| run.run_id);
+        let previous = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
         stack.lab().kill(&ProcessName::mysql(&source)).await?;
         println!("{}", stack.wait_for_emergency(previous, RUN_TIMEOUT).await?.message);
         drop(cut);

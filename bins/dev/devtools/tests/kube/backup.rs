@@ -196,3 +196,19 @@ async fn the_api_server_accepts_the_job_template() {
     );
     server.lab.down().unwrap();
 }
+
+/// Binary logs are purged unless the values say otherwise, and the servers grant what the sidecar needs for that.
+#[test]
+fn binary_logs_are_purged_by_default() {
+    for (values, expected) in [
+        ("spec.durability=SemiSync", true),
+        ("spec.binaryLogs.autoPurge=false", false),
+    ] {
+        let objects = render_objects("mysql-group", &[values]);
+        let group = objects.iter().find(|object| object["kind"] == "MysqlFailoverGroup");
+        assert_eq!(group.unwrap()["spec"]["binaryLogs"]["autoPurge"], expected);
+    }
+    let script = std::fs::read_to_string(charts().join("mysql-group/files/start.sh")).unwrap();
+    let privileges = bloodraven_types::sql::PURGE_PRIVILEGES.join(", ");
+    assert!(script.contains(&format!("GRANT {privileges} ON *.* TO 'fence'")));
+}

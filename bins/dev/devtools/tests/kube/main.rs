@@ -4,8 +4,11 @@
 
 mod backup;
 mod caches;
+mod manual;
 mod objects;
 mod pods;
+mod settings;
+mod sql;
 mod values;
 
 use std::path::{Path, PathBuf};

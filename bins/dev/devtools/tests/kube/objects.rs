@@ -59,7 +59,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
             "accounts=null",
             "networkPolicies=null",
             "proxy=null",
-            "services=null,rollout=null,verify=null,exporter=null,backup=null",
+            "services=null,rollout=null,verify=null,exporter=null,backup=null,sql=null",
         ],
     ),
     (
@@ -72,6 +72,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
             "rollout.afterUpgrade=true,verify.schedule=@daily,exporter.enabled=true,services.proxy.type=LoadBalancer",
             "cache.engine=dragonfly",
             "cache.existingSecret=cache",
+            "sql.existingSecret=sql",
             "networkPolicies.enabled=true",
         ],
     ),
@@ -250,6 +251,19 @@ async fn the_api_server_accepts_every_manifest() {
             &["--dry-run=server", "--validate=strict", "--namespace", namespace],
         );
         assert_eq!(taken.lines().count(), objects, "{name}: {taken}");
+    }
+    for chart in ["bloodraven", "mysql-group"] {
+        let file = charts().join(chart).join("values-production.yaml");
+        let output = helm(
+            &["template", "orders", "--values", file.to_str().unwrap()],
+            [chart, "shop"],
+            &[],
+        );
+        assert!(output.status.success(), "{chart}: {}", text(&output.stderr));
+        server.apply(
+            &text(&output.stdout),
+            &["--dry-run=server", "--validate=strict", "--namespace=shop"],
+        );
     }
     server.apply(SERVER, &[]);
     let patches = ["sidecar.yaml", "rewind.yaml"].map(|name| charts().join("../examples").join(name));

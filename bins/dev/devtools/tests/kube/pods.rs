@@ -19,7 +19,7 @@ pub(crate) fn render_objects(chart: &str, values: &[&str]) -> Vec<Value> {
 }
 
 /// The pod templates of a chart's Deployments and StatefulSets.
-fn render_pods(chart: &str, values: &[&str]) -> Vec<Value> {
+pub(crate) fn render_pods(chart: &str, values: &[&str]) -> Vec<Value> {
     let objects = render_objects(chart, values);
     let pods = objects.iter().filter_map(|object| object.pointer("/spec/template"));
     let pods: Vec<Value> = pods.cloned().collect();
@@ -192,7 +192,7 @@ fn a_new_group_needs_no_key_of_the_controllers() {
     assert!(text(&shared.stderr).contains("bloodraven-sidecar-authority"));
 }
 
-const TWO_SITES: &str =
+pub(crate) const TWO_SITES: &str =
     "sites[0].name=iad,sites[0].role=PrimaryCandidate,sites[1].name=pdx,sites[1].role=PrimaryCandidate";
 
 /// Adding a site, with its own settings, changes no pod of the other sites, whereas a shared setting changes them all.
@@ -221,6 +221,12 @@ fn the_buffer_pool_follows_the_memory() {
         ("mysql.resources=null", None),
         ("mysql.settings.innodb-buffer-pool-size=4G", None),
         ("sites[0].settings.innodb_dedicated_server=ON", None),
+        (
+            "mysql.settings.innodb_dedicated_server=ON,sites[0].settings.innodb_dedicated_server=OFF",
+            Some("1024M"),
+        ),
+        ("mysql.resources.limits.memory=4e9", Some("1792M")),
+        ("mysql.resources.limits.memory=4294967296000m", Some("2048M")),
     ] {
         let pods = render_pods("mysql-group", &[TWO_SITES, value]);
         let mut arguments = pods[0]["spec"]["containers"][0]["args"].as_array().unwrap().iter();

@@ -263,7 +263,7 @@ fn servers_keep_their_ids() {
         let output = helm(&["template", "orders"], ["mysql-group", "shop"], &values);
         assert!(output.status.success(), "{}", text(&output.stderr));
         let rendered = text(&output.stdout);
-        let ids = rendered.lines().filter_map(|line| line.split_once("--server-id="));
+        let ids = rendered.lines().filter_map(|line| line.split_once("- --server-id="));
         let ids = ids.map(|(_, id)| id.parse().unwrap());
         sites.iter().map(|name| (*name).to_owned()).zip(ids).collect()
     };

@@ -79,8 +79,9 @@ async fn measure(workspace: &Workspace, megabytes: u32) -> Result<()> {
 
 impl Case {
     async fn start(workspace: &Workspace, megabytes: u32) -> Result<Self> {
-        let mut options = StackOptions::for_test("bench")
-            .with_sidecars()
+        let mut options = StackOptions::for_tool("bench")
+            .with_async()
+            .with_manual_rejoin()
             .with_backup(Storage::S3)
             .with_setting(
                 Component::Backup,

@@ -25,8 +25,9 @@ use bloodraven_stack::{Component, Stack, StackOptions, is_followed};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::Fleet;
 use bloodraven_tasks::heartbeat::Heartbeat;
+use bloodraven_types::SiteState;
 use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome};
-use bloodraven_types::{Group, SiteState};
+use bloodraven_types::latest::Group;
 use futures::StreamExt;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -94,7 +95,10 @@ async fn measure(workspace: &Workspace, options: &Fleet) -> anyhow::Result<Resul
     let stack = Box::pin(Stack::up(StackOptions {
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::for_test("fleet").with_defaults()
+        ..StackOptions::for_tool("fleet")
+            .with_async()
+            .with_manual_rejoin()
+            .with_cooldown()
     }))
     .await?;
     stack.wait_until_settled().await?;
@@ -234,7 +238,7 @@ async fn wait_for_all(
             if condition(&group) {
                 times.push(start.elapsed());
             } else {
-                pending.insert(group.key, Some(group.status));
+                pending.insert(group.base.key, Some(group.base.status));
             }
         }
     }

@@ -124,7 +124,7 @@ impl Objects {
             .await?;
         let groups = groups
             .into_iter()
-            .map(StoredGroup::read)
+            .map(StoredGroup::read_latest)
             .collect::<Result<Vec<_>, _>>()?;
         Ok(groups.iter().filter(|group| group.status.emergency.is_some()).count())
     }

@@ -96,7 +96,10 @@ fn stack_options(workspace: &Workspace, proxies: usize) -> StackOptions {
     StackOptions {
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::for_test("bench").with_sidecars().with_proxies(proxies)
+        ..StackOptions::for_tool("bench")
+            .with_async()
+            .with_manual_rejoin()
+            .with_proxies(proxies)
     }
 }
 

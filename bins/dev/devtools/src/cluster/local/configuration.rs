@@ -89,6 +89,7 @@ fn certificates() -> String {
     )
 }
 
+/// The node shares the host's disk, of which even one percent can be more than a test needs, so those thresholds are absolute.
 fn kubelet(address: &str, minor: u32) -> String {
     let allow_cgroup_v1 = if minor >= FAIL_CGROUP_V1_SINCE {
         "failCgroupV1: false\n"
@@ -104,7 +105,7 @@ fn kubelet(address: &str, minor: u32) -> String {
          containerRuntimeEndpoint: unix:///run/containerd/containerd.sock\n\
          cgroupDriver: cgroupfs\ncgroupRoot: /\n\
          clusterDomain: cluster.local\nclusterDNS: [{ADDRESS}]\nresolvConf: \"\"\n\
-         evictionHard: {{memory.available: 50Mi, nodefs.available: 1%, imagefs.available: 1%, nodefs.inodesFree: 1%}}\n\
+         evictionHard: {{memory.available: 50Mi, nodefs.available: 100Mi, imagefs.available: 100Mi, nodefs.inodesFree: 1%}}\n\
          imageGCHighThresholdPercent: 100\nimageGCLowThresholdPercent: 99\n\
          nodeStatusUpdateFrequency: 4s\nsyncFrequency: 10s\n"
     )
@@ -161,7 +162,7 @@ fn corefile() -> String {
 pub(super) fn volumes(nodes: impl Iterator<Item = String>) -> String {
     let mut text = "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata:\n  name: node\n  annotations:\n    \
                     storageclass.kubernetes.io/is-default-class: \"true\"\nprovisioner: kubernetes.io/no-provisioner\n\
-                    volumeBindingMode: WaitForFirstConsumer\n"
+                    volumeBindingMode: WaitForFirstConsumer\nallowVolumeExpansion: true\n"
         .to_owned();
     for (node, number) in nodes.flat_map(|node| std::iter::repeat(node).zip(0..VOLUME_COUNT)) {
         // Writing to a String cannot fail.

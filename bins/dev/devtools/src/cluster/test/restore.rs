@@ -12,7 +12,7 @@ use crate::cluster::writer::Writer;
 
 const ENABLED: &str = "backup.enabled=true";
 /// The test starts the CronJobs itself, and the pods must fit on a node with two cores.
-const TEST_VALUES: &str = "backup.schedule=@yearly,backup.verificationSchedule=@yearly,\
+pub(super) const TEST_VALUES: &str = "backup.schedule=@yearly,backup.verificationSchedule=@yearly,\
     backup.resources.requests.cpu=20m,backup.jobs.resources.requests.cpu=50m";
 const EXAMPLE: &str = include_str!("../../../../../../k8s/examples/backup.yaml");
 /// Made after the last base backup, so only the archived binary log has this table.
@@ -115,7 +115,7 @@ impl Steps<'_> {
 }
 
 impl Group<'_> {
-    fn wait_for_automatic_backup(self) -> anyhow::Result<()> {
+    pub(super) fn wait_for_automatic_backup(self) -> anyhow::Result<()> {
         let state =
             "{.status.backup.operations[?(@.kind=='Backup')]['phase','message']} {.status.backup.archive.problems}";
         let end = self.wait_for(state, |found| {
@@ -131,7 +131,7 @@ impl Group<'_> {
     }
 
     /// Waits until the restorable window includes the present.
-    fn wait_until_archived(self) -> anyhow::Result<()> {
+    pub(super) fn wait_until_archived(self) -> anyhow::Result<()> {
         let now: i64 = self
             .query_as_root(&self.primary()?, "SELECT UNIX_TIMESTAMP()")?
             .trim()
