@@ -1,4 +1,4 @@
-# Runs .ci/run, which has all the checks for a commit. CONTRIBUTING.md describes them.
+# Runs .ci/run, which has the checks for a commit, and every part of the long tests. CONTRIBUTING.md describes them.
 name: ci
 on:
   push:
@@ -46,6 +46,31 @@ jobs:
             target/chaos
             target/soak
           if-no-files-found: ignore
+
+  long-tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Free disk space for the build
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      - uses: ./.github/actions/rust
+      - uses: ./.github/actions/micromamba
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      # Only root can mount the volumes that lose power or fill up.
+      - name: Run the part
+        run: |
+          sudo git config --system --add safe.directory "$PWD"
+          sudo env "PATH=$PATH" "CARGO_HOME=$HOME/.cargo" "RUSTUP_HOME=$HOME/.rustup" \
+            bash -ec 'source .ci/setup.sh; cargo xtask test --level simulation --level lab --part ${{ matrix.part }}'
 
   workflows:
     runs-on: ubuntu-24.04

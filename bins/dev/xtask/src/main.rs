@@ -47,7 +47,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Task::Package(options) => package::run(workspace, options),
         Task::Release(options) => release::run(workspace, options),
         Task::Part => {
-            println!("{}", LongTests::select(workspace, false, None));
+            println!("{}", LongTests::of_commit(workspace));
             Ok(())
         }
         Task::Compose(_) => helper::build_and_exec(workspace, Build::Devtools),

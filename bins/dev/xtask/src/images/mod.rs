@@ -9,6 +9,7 @@
 
 mod archive;
 pub(crate) mod docker;
+mod resolver;
 mod stand_in;
 mod tree;
 
@@ -106,6 +107,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Images) -> anyhow::Result<()>
     }
     if options.from_packages {
         stand_in::make(&scratch)?;
+        resolver::check(workspace, stand_in::MYSQL, &scratch)?;
     }
     Ok(files::remove_all(&scratch)?)
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
-use bloodraven_server_binaries::{ExtractedTree, Part, files, kube_binaries, mysql_template, nats_server, run};
+use bloodraven_server_binaries::{
+    ExtractedTree, Part, SilentProgress, files, install_myhostname, kube_binaries, mysql_template, nats_server, run,
+};
 use serde_json::{Value, json};
 
 use super::archive::{Archive, Layer};
@@ -14,8 +16,15 @@ use crate::artifact;
 
 /// The lab parts that the stand-ins are built from.
 pub(super) const PARTS: &[Part] = &[Part::Mysql, Part::Nats, Part::Kube, Part::Valkey];
-/// Marks an image as a stand-in. The value identifies the packages that it was built from.
+/// The name of the MySQL image.
+pub(super) const MYSQL: &str = "mysql:9.7";
+/// Marks an image as a stand-in. The value identifies the packages that it was built from, and the `REVISION`.
 const LABEL: &str = "org.bloodraven.stand-in";
+/// Raise this when the stand-ins' files change, so that existing ones are built again.
+const REVISION: u32 = 2;
+/// The hosts of the public MySQL image, which is Oracle Linux 9. The same module stands in for those that such a system
+/// lists for users.
+const MYSQL_NAME_SERVICES: &str = "hosts: files dns myhostname\npasswd: files myhostname\n";
 /// Users of the public images: mysqld's, and Valkey's.
 const USERS: &str = "root:x:0:0:root:/root:/\nmysql:x:999:999:mysql:/var/lib/mysql:/\n";
 const GROUPS: &str = "root:x:0:\nmysql:x:999:\n";
@@ -53,7 +62,7 @@ struct StandIn {
 
 const STAND_INS: [StandIn; 5] = [
     StandIn {
-        name: "mysql:9.7",
+        name: MYSQL,
         part: Part::Mysql,
         make: mysql,
     },
@@ -84,7 +93,8 @@ pub(super) fn make(scratch: &Path) -> anyhow::Result<()> {
     for stand_in in STAND_INS {
         let label = format!("{{{{index .Config.Labels {LABEL:?}}}}}");
         let sums = files::read_text(&stand_in.part.dir().join("SHA256SUMS")).unwrap_or_default();
-        let packages = sums.split_whitespace().next().unwrap_or("named by hand").to_owned();
+        let packages = sums.split_whitespace().next().unwrap_or("named by hand");
+        let packages = format!("{packages} {REVISION}");
         match docker::output(["image", "inspect", "--format", &label, stand_in.name]) {
             Ok(of) if of.trim().is_empty() => {
                 println!("{}  exists and is not a stand-in; keeping it", stand_in.name);
@@ -132,6 +142,10 @@ fn mysql(dir: &Path) -> anyhow::Result<Contents> {
     let (upper, data) = (dir.join("upper"), dir.join("data"));
     base(&upper)?;
     artifact::write(&upper.join("etc/my.cnf"), MYSQL_CONFIGURATION)?;
+    artifact::write(&upper.join("etc/nsswitch.conf"), MYSQL_NAME_SERVICES)?;
+    let module = upper.join("usr/lib/libnss_myhostname.so.2");
+    artifact::copy(&install_myhostname(&SilentProgress)?, &module)?;
+    tree::open_to_all(&upper.join("usr"))?;
     files::create_dir(&upper.join("etc/mysql/conf.d"))?;
     for name in ["run/mysqld", "var/lib/mysql-files"] {
         tree::shared_dir(&upper.join(name))?;

@@ -103,7 +103,8 @@ fn start_tasks(
             .args(needed.build.selection())
             .args(needed.release.then_some("--release"));
         if needed.build.is_static() {
-            link_statically(&mut command);
+            // The encoded form allows spaces in paths.
+            command.env("CARGO_ENCODED_RUSTFLAGS", static_flags().join("\x1f"));
         }
         let own = Arc::clone(screen);
         spawn(&sender, move || build::run(command, &own));
@@ -111,12 +112,15 @@ fn start_tasks(
     results
 }
 
-/// Configures a statically linked build whose binaries do not embed the local path of dependency sources.
-fn link_statically(cargo: &mut std::process::Command) {
+/// The compiler flags of a release: static binaries that do not embed the local path of dependency sources. They apply
+/// in the root of the workspace.
+pub(crate) fn static_flags() -> Vec<String> {
     let mut flags = Vec::new();
     // macOS has no static C library.
     if Platform::HOST.is_linux() {
         flags.push("-Ctarget-feature=+crt-static".to_owned());
+        // The linker is the C compiler. Cargo does not track this file, so touch the binaries' sources after you change it.
+        flags.push("-Clink-arg=bins/dev/xtask/src/prepare/nss.c".to_owned());
     }
     let library = std::process::Command::new("getconf").arg("GNU_LIBC_VERSION").output();
     if library.is_ok_and(|library| supports_packed_relocations(&String::from_utf8_lossy(&library.stdout))) {
@@ -125,8 +129,7 @@ fn link_statically(cargo: &mut std::process::Command) {
     }
     let home = std::env::var_os("CARGO_HOME");
     flags.extend(home.map(|home| format!("--remap-path-prefix={}=cargo", home.display())));
-    // The encoded form allows spaces in paths.
-    cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    flags
 }
 
 /// Whether the C library, as `getconf` reports it, supports packed relocations. A static binary with an older library

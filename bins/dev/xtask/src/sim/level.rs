@@ -1,4 +1,4 @@
-//! The simulation test level: the tests that need an optimised simulator.
+//! The simulation test level. Its long tests need an optimised simulator.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use bloodraven_tasks::Workspace;
-use bloodraven_tasks::heartbeat::Heartbeat;
+use bloodraven_tasks::heartbeat::{Heartbeat, run_with_heartbeat};
+use bloodraven_tasks::{LongTests, Workspace};
 use serde::Deserialize;
 
 use crate::helper::build_binary;
@@ -57,6 +57,9 @@ const CAMPAIGNS: [Campaign; 5] = [
     },
 ];
 
+/// The seeds of each kind in a run without long tests.
+const QUICK_SEEDS: &str = "0..20";
+
 /// Mutants that allow two writers, each with the invariant that must detect it. They run in every part.
 const TWO_WRITER_MUTANTS: [(&str, &str); 5] = [
     ("LeaseWaitSkipped", "ValidProof"),
@@ -92,6 +95,9 @@ pub(crate) fn run(workspace: &Workspace, selection: Selection<'_>) -> anyhow::Re
     if filter.is_some() {
         return Ok(count);
     }
+    if long == LongTests::None {
+        return run_quick(workspace);
+    }
     let simulator = Simulator {
         program: build_binary(workspace, Build::Simulator)?,
         report_path: workspace.programs().join("simulation.json"),
@@ -103,7 +109,44 @@ pub(crate) fn run(workspace: &Workspace, selection: Selection<'_>) -> anyhow::Re
     count.passed = mutants.caught;
     count.failed = mutants.total - mutants.caught;
 
-    let mut record = |name: &str, result: anyhow::Result<()>| match result {
+    for (mutant, invariant) in TWO_WRITER_MUTANTS {
+        record(&mut count, mutant, simulator.check_detection(mutant, invariant));
+    }
+    record(&mut count, "identical traces", simulator.check_traces());
+    record(&mut count, "thread count", simulator.check_thread_independence());
+    for campaign in &CAMPAIGNS {
+        let Range { start, end } = long.of(campaign.seeds);
+        let seeds = format!("{start}..{end}");
+        let report = simulator.report(&["--kind", campaign.kind, "--seeds", &seeds, "--mutant-seeds", "0"])?;
+        record(&mut count, campaign.kind, campaign.check(&report));
+    }
+    Ok(count)
+}
+
+/// Uses the unoptimised simulator, which is built with the tests. Optimising it would take longer than these runs.
+fn run_quick(workspace: &Workspace) -> anyhow::Result<Count> {
+    let build = workspace.cargo(["test", "--workspace", "--tests", "--no-run", "--quiet"]);
+    let status = run_with_heartbeat(build, "building tests").context("running cargo")?;
+    ensure!(status.success(), "building the simulator failed with {status}");
+    let simulator = Simulator {
+        program: workspace.programs().join(Build::Simulator.program()),
+        report_path: workspace.programs().join("simulation.json"),
+    };
+    let mut count = Count::default();
+    for Campaign { kind, .. } in CAMPAIGNS {
+        let report = simulator.report(&["--kind", kind, "--seeds", QUICK_SEEDS, "--mutant-seeds", "0"])?;
+        record(&mut count, kind, report.check_invariants());
+    }
+    Ok(count)
+}
+
+/// The seeds of all kinds and parts.
+pub(crate) fn total_seeds() -> u64 {
+    CAMPAIGNS.iter().map(|campaign| campaign.seeds).sum()
+}
+
+fn record(count: &mut Count, name: &str, result: anyhow::Result<()>) {
+    match result {
         Ok(()) => count.passed += 1,
         Err(error) => {
             count.failed += 1;
@@ -111,19 +154,16 @@ pub(crate) fn run(workspace: &Workspace, selection: Selection<'_>) -> anyhow::Re
                 .reasons
                 .push((format!("simulation: {name}"), format!("{error:#}")));
         }
-    };
-    for (mutant, invariant) in TWO_WRITER_MUTANTS {
-        record(mutant, simulator.check_detection(mutant, invariant));
     }
-    record("identical traces", simulator.check_traces());
-    record("thread count", simulator.check_thread_independence());
-    for campaign in &CAMPAIGNS {
-        let Range { start, end } = long.of(campaign.seeds);
-        let seeds = format!("{start}..{end}");
-        let report = simulator.report(&["--kind", campaign.kind, "--seeds", &seeds, "--mutant-seeds", "0"])?;
-        record(campaign.kind, campaign.check(&report));
+}
+
+impl Report {
+    fn check_invariants(&self) -> anyhow::Result<()> {
+        let Self { seeds, violations, .. } = *self;
+        ensure!(seeds > 0, "the simulator ran no scenarios");
+        ensure!(violations == 0, "{violations} of {seeds} seeds violate an invariant");
+        Ok(())
     }
-    Ok(count)
 }
 
 impl Campaign {
@@ -133,9 +173,8 @@ impl Campaign {
     /// spec: PF-DUR-01, PF-CLM-04, PF-DFY-03, PF-DFY-04, PF-DFY-06, PF-DFY-08, X-LEASE-01, X-LEASE-02, X-LEASE-03;
     /// report: B22, B42, B43, B46, B64, B65, B66
     fn check(&self, report: &Report) -> anyhow::Result<()> {
-        let (seeds, violations) = (report.seeds, report.violations);
-        ensure!(seeds > 0, "the simulator ran no scenarios");
-        ensure!(violations == 0, "{violations} of {seeds} seeds violate an invariant");
+        report.check_invariants()?;
+        let seeds = report.seeds;
         for &(pattern, percent) in self.outcome_shares {
             let matching = report.outcomes.iter().filter(|(outcome, _)| outcome.contains(pattern));
             let times: u64 = matching.map(|(_, times)| times).sum();

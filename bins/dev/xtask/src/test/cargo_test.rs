@@ -10,6 +10,7 @@ use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace}
 
 use super::level::{Count, Selection, is_provided, needs_servers, provided, test_targets};
 
+use super::stacks::Names;
 use super::{results_dir, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
@@ -18,19 +19,21 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     let Some(arguments) = arguments(workspace, level)? else {
         return Ok(Count::default());
     };
-    let excluded = stacks::excluded(workspace, level, selection)?;
-    let mut own: Vec<&str> = filter.into_iter().collect();
-    own.extend((!excluded.is_empty()).then_some("--exact"));
-    own.extend(excluded.iter().flat_map(|name| ["--skip", name]));
+    let names = stacks::select(workspace, level, selection)?;
+    let mut own: Vec<&str> = vec![filter.unwrap_or("--exact")];
+    match &names {
+        Names::Only(names) => own.extend(*names),
+        Names::Except(names) => own.extend(names.iter().flat_map(|name| ["--skip", name])),
+    }
     let mut count = run_and_count(workspace, level, long, &arguments, &own)?;
     let provided = provided(level);
-    if !provided.is_empty() {
-        count.skipped.retain(|(name, _)| !is_provided(&provided, name));
-        let mut only = vec!["--ignored"];
-        match filter {
-            Some(filter) => only.push(filter),
-            None => only.extend(provided),
-        }
+    let possible: Vec<_> = count
+        .skipped
+        .extract_if(.., |(name, _)| is_provided(&provided, name))
+        .collect();
+    if !possible.is_empty() {
+        let mut only = vec!["--ignored", "--exact"];
+        only.extend(possible.iter().map(|(name, _)| name.as_str()));
         count = count.plus(&run_and_count(workspace, level, long, &arguments, &only)?);
     }
     Ok(count)

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Tests on real servers are identified by their target's name ([`level::SERVER_TARGETS`]); all others are unit or
-//! property tests. Only part of the long tests runs. A failing level does not stop the next one. The results
+//! property tests. The long tests run only on request. A failing level does not stop the next one. The results
 //! of tests that use a ledger (`one_writer`) are printed as a table.
 
 mod cargo_test;
@@ -52,9 +52,11 @@ pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
     for (name, reason) in &total.reasons {
         println!("    failed {name}: {reason}");
     }
-    if let (LongTests::Part(part), 1..) = (long, total.failed) {
+    if long != LongTests::All && options.filter.is_none() {
         println!(
-            "the next commit runs a different part of the long tests; rerun this part with `cargo xtask test --part {part}`"
+            "`cargo xtask test --all` adds the other tests on real servers, with the kill and freeze matrices, and runs \
+             {} simulation seeds and every mutant",
+            crate::sim::level::total_seeds()
         );
     }
     if total.failed > 0 {
@@ -63,17 +65,13 @@ pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the selected levels in order, with all or part of the long tests.
+/// Runs the selected levels in order.
 fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Level, Count)>, LongTests)> {
     let levels: Vec<Level> = LEVELS
         .into_iter()
         .filter(|level| options.level.is_empty() || options.level.contains(level))
         .collect();
     let on_servers = levels.contains(&Level::Lab);
-    if on_servers && options.filter.is_none() {
-        let run = if options.all { "two hours" } else { "20 minutes" };
-        println!("On two cores the tests run for about {run}.");
-    }
     if on_servers {
         clear_situations(workspace)?;
         prepare(workspace, &everything())?;
@@ -83,10 +81,11 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         println!("running the tests with cargo test, which is slower than cargo-nextest");
     }
     let all = options.all || std::env::var_os(ALL_VARIABLE).is_some_and(|value| value == "1");
-    let long = LongTests::select(workspace, all, options.part);
-    if let LongTests::Part(_) = long {
-        println!("running part {long} of the long tests; `cargo xtask test --all` runs all of them");
-    }
+    let long = if all {
+        LongTests::All
+    } else {
+        options.part.map_or(LongTests::None, LongTests::Part)
+    };
     let selection = Selection {
         filter: options.filter.as_deref(),
         long,

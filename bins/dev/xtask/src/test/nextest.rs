@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
 
+use super::stacks::Names;
 use super::{junit, results_dir, stacks};
 
 /// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
@@ -54,7 +55,12 @@ pub(crate) fn is_installed(workspace: &Workspace) -> bool {
 /// Runs the level's tests whose names contain `filter`. Without a filter, only the selected long tests run.
 pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
     let Selection { filter, long } = selection;
-    let expression = expression(level);
+    let exactly = |name: &str| format!(" + test(={name})");
+    let (operator, names): (char, String) = match stacks::select(workspace, level, selection)? {
+        Names::Only(names) => ('&', names.iter().copied().map(exactly).collect()),
+        Names::Except(names) => ('-', names.iter().map(|name| exactly(name)).collect()),
+    };
+    let expression = format!("({} {operator} (none(){names}))", expression(level));
     let command = |expression: &str| {
         let mut command = nextest(workspace, "run", expression, filter);
         command.env(PART_VARIABLE, long.to_string());
@@ -66,9 +72,7 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
         command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
         command
     };
-    let excluded = stacks::excluded(workspace, level, selection)?;
-    let excluded: Vec<String> = excluded.iter().map(|name| format!(" - test(={name})")).collect();
-    let mut count = run_and_count(workspace, command(&format!("{expression}{}", excluded.concat())))?;
+    let mut count = run_and_count(workspace, command(&expression))?;
     let provided = provided(level);
     if !provided.is_empty() {
         let named: Vec<String> = provided.iter().map(|prefix| format!("test({prefix})")).collect();
@@ -77,7 +81,7 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
         command.args(["--run-ignored", "only"]);
         count = count.plus(&run_and_count(workspace, command)?);
     }
-    count.skipped = ignored(workspace, level, filter)?;
+    count.skipped = ignored(workspace, level, &expression, filter)?;
     Ok(count)
 }
 
@@ -121,8 +125,13 @@ fn server_tests() -> String {
 }
 
 /// Lists the tests marked `#[ignore]`. Nextest's own skipped count includes other levels, so it cannot be used.
-fn ignored(workspace: &Workspace, level: Level, filter: Option<&str>) -> anyhow::Result<Vec<(String, String)>> {
-    let output = nextest(workspace, "list", &expression(level), filter)
+fn ignored(
+    workspace: &Workspace,
+    level: Level,
+    expression: &str,
+    filter: Option<&str>,
+) -> anyhow::Result<Vec<(String, String)>> {
+    let output = nextest(workspace, "list", expression, filter)
         .args(["--run-ignored", "only", "--message-format", "json"])
         .stderr(Stdio::null())
         .output()

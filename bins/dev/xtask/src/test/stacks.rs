@@ -1,4 +1,4 @@
-//! Splits the full-stack tests across commits.
+//! Selects the tests on real servers.
 
 use std::process::Stdio;
 
@@ -10,20 +10,34 @@ use bloodraven_tasks::{LongTests, Workspace};
 use super::level::Selection;
 
 /// The targets of the full-stack tests.
-const TARGETS: [&str; 2] = ["--test=e2e", "--test=e2e_demo"];
-/// Name prefixes of the tests that always run: smoke tests, and tests that select a part of their own matrix.
-const ALWAYS: [&str; 5] = [
-    "kill::",
-    "planned::",
-    "plugin::",
-    "emergency::killed::",
-    "one_writer::cut::",
+const TARGETS: [&str; 3] = ["--test=e2e", "--test=e2e_console", "--test=e2e_demo"];
+/// The tests that always run: one for each job that the README names.
+const QUICK: [&str; 12] = [
+    "planned::failover_and_failback_under_load",
+    "plugin::a_run_is_followed_or_cancelled",
+    "cache::takeovers::valkey_keeps_every_session",
+    "outcomes::published::dns_and_taints_follow_failover_and_failback",
+    "emergency::semi_sync::a_killed_primary_loses_nothing",
+    "one_writer::cut::a_partition_during_a_long_write",
+    "rejoin::rewinds::an_interrupted_rewind_is_completed",
+    "prepare::servers_of_the_official_image_become_a_group",
+    "proxy::proxied_clients_get_no_errors",
+    "verify::a_difference_makes_the_site_unfit",
+    "backup::in_place::a_restore_keeps_the_configuration_and_can_be_undone",
+    "failovers::browser_follows_failovers",
 ];
 
-/// Returns the names of the tests to exclude from this run. With a filter, none are excluded.
-pub(super) fn excluded(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Vec<String>> {
+/// The tests of a level to run, by their exact names.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Names {
+    Only(&'static [&'static str]),
+    Except(Vec<String>),
+}
+
+/// With a filter, no test is excluded.
+pub(super) fn select(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Names> {
     if level != Level::Lab || selection.filter.is_some() || selection.long == LongTests::All {
-        return Ok(Vec::new());
+        return Ok(Names::Except(Vec::new()));
     }
     let _heartbeat = Heartbeat::begin("building tests");
     let mut command = workspace.cargo(["test", "--workspace"]);
@@ -32,34 +46,52 @@ pub(super) fn excluded(workspace: &Workspace, level: Level, selection: Selection
     if !listed.status.success() {
         bail!("listing the full-stack tests failed with {}", listed.status);
     }
-    Ok(of_other_parts(&String::from_utf8_lossy(&listed.stdout), selection.long))
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+    select_from(&names, selection.long)
 }
 
-fn of_other_parts(listed: &str, long: LongTests) -> Vec<String> {
-    let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
-    let names = names.filter(|name| !ALWAYS.iter().any(|always| name.starts_with(always)));
-    let others = (0..).zip(names).filter(|(place, _)| !long.has(*place));
-    others.map(|(_, name)| name.to_owned()).collect()
+fn select_from(names: &[&str], long: LongTests) -> anyhow::Result<Names> {
+    if let Some(missing) = QUICK.iter().find(|quick| !names.contains(quick)) {
+        bail!("there is no test {missing}; update QUICK in {}", file!());
+    }
+    if long == LongTests::None {
+        return Ok(Names::Only(&QUICK));
+    }
+    let others = names.iter().filter(|name| !QUICK.contains(name) && !long.has(name));
+    Ok(Names::Except(others.map(ToString::to_string).collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Each long test runs in exactly one of the ten parts, and the `ALWAYS` tests are never excluded.
+    fn parts_that_run(test: &str, long_tests: &[&str]) -> Vec<u64> {
+        let runs = |part: &u64| {
+            let names = select_from(&[&QUICK, long_tests].concat(), LongTests::Part(*part));
+            matches!(names, Ok(Names::Except(excluded)) if excluded.iter().all(|name| name != test))
+        };
+        (1..=10).filter(runs).collect()
+    }
+
+    /// A quick test is in every part, and a long test in one, whichever other tests exist.
     #[test]
-    fn each_long_test_is_in_one_part() {
-        let names: Vec<String> = (0..23).map(|number| format!("lease::t{number}")).collect();
-        let listed = format!(
-            "kill::matrix: test\n{}: test\n\n24 tests, 0 benchmarks\n",
-            names.join(": test\n")
+    fn a_new_test_moves_no_other() {
+        assert_eq!(parts_that_run(QUICK[0], &[]).len(), 10);
+        let before = parts_that_run("lease::old", &["lease::old"]);
+        assert_eq!(before.len(), 1);
+        assert_eq!(parts_that_run("lease::old", &["lease::new", "lease::old"]), before);
+    }
+
+    /// A quick test cannot drop out unnoticed when it is renamed.
+    #[test]
+    fn every_quick_test_must_exist() {
+        assert_eq!(select_from(&QUICK, LongTests::None).unwrap(), Names::Only(&QUICK));
+        assert!(
+            select_from(&QUICK[1..], LongTests::None)
+                .unwrap_err()
+                .to_string()
+                .contains(QUICK[0])
         );
-        let left: Vec<String> = (1..=10)
-            .flat_map(|part| of_other_parts(&listed, LongTests::Part(part)))
-            .collect();
-        assert_eq!(left.len(), 9 * names.len());
-        for name in &names {
-            assert_eq!(left.iter().filter(|left| *left == name).count(), 9, "{name}");
-        }
     }
 }
