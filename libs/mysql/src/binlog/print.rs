@@ -79,8 +79,10 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
     async fn print_events(&mut self, mut file: impl BufRead) -> Result<(), PrintError> {
         BinlogFileHeader::read(&mut file)?;
         let mut reader = EventStreamReader::new(BinlogVersion::Version4);
+        let mut position = None;
         while let Some(event) = reader.read(read_raw_event(&mut file)?.as_slice())? {
             verify_checksum(&event)?;
+            position = verify_position(&event, position)?;
             self.print_event(&event).await?;
             if let Some(EventData::TransactionPayloadEvent(payload)) = read_printed_data(&event)? {
                 let mut payload = payload.decompressed()?;
@@ -209,6 +211,21 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
     /// A line break in a value must not look like another change.
     fn print(&mut self, line: &str) -> io::Result<()> {
         (self.output)(escape_controls(line))
+    }
+}
+
+/// Returns where the next event must begin, because a misplaced event still has a valid checksum. A saved tail omits the
+/// events between each format description and its first transaction.
+fn verify_position(event: &Event, expected: Option<u32>) -> io::Result<Option<u32>> {
+    let end = event.header().log_pos();
+    // Positions wrap around in a log of more than 4 GiB.
+    let start = end.wrapping_sub(event.header().event_size());
+    match is_one_of(event, &[EventType::FORMAT_DESCRIPTION_EVENT]) {
+        true if start as usize == BinlogFileHeader::LEN => Ok(None),
+        false if expected.is_none_or(|expected| start == expected) => Ok(Some(end)),
+        _ => Err(io::Error::other(format!(
+            "the event that ends at position {end} is out of place"
+        ))),
     }
 }
 

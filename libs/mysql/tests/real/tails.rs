@@ -1,5 +1,6 @@
 //! The readers of binary log files, on a real server's log and on damaged copies of it.
 
+use std::ops::Range;
 use std::path::Path;
 
 use bloodraven_gtid::GtidSet;
@@ -12,8 +13,10 @@ use crate::fixture::{SOURCE, create_table, one_server, root, session};
 const DAMAGED_COPIES: u32 = 4000;
 /// The offset of the flag that shows that a log was not closed.
 const IN_USE_FLAG: usize = 21;
-/// The offset of the first event's length.
-const FORMAT_LENGTH: usize = 13;
+/// The offset of the first event.
+const FIRST_EVENT: usize = 4;
+/// The offset of an event's length in its header.
+const EVENT_LENGTH: usize = 9;
 
 /// A log whose last two transactions are a tail.
 struct Sample {
@@ -50,7 +53,25 @@ impl Sample {
         Tail::find(&index, &self.history)
     }
 
-    /// Copies with a few bytes changed, a range of zeros, or a range from elsewhere in the log. They are the same in every run.
+    fn events(&self) -> Vec<Range<usize>> {
+        let event_at = |start: usize| {
+            let length = self.log.get(start + EVENT_LENGTH..)?.first_chunk()?;
+            Some(start..start + u32::from_le_bytes(*length) as usize)
+        };
+        std::iter::successors(event_at(FIRST_EVENT), |event| event_at(event.end)).collect()
+    }
+
+    /// Copies with each event in the place of each other one, where its checksum is still valid.
+    fn copies_with_a_misplaced_event(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.events().into_iter().flat_map(move |moved| {
+            self.events().into_iter().map(move |place| {
+                let rest = self.log.get(place.start + moved.len()..).unwrap_or_default();
+                [&self.log[..place.start], &self.log[moved.clone()], rest].concat()
+            })
+        })
+    }
+
+    /// Copies with a few bytes changed, a range of zeros, or a range from elsewhere in the log.
     fn damaged_copies(&self) -> impl Iterator<Item = Vec<u8>> {
         let mut state = 1_u64;
         let mut below = move |limit: usize| {
@@ -122,15 +143,21 @@ async fn a_damaged_log_misleads_no_reader() {
         let sample = Sample::record(&lab).await;
         let (lines, is_complete) = print(&sample.log).await;
         assert!(is_complete);
-        let format_end = 4 + usize::from(sample.log[FORMAT_LENGTH]);
-        for (number, copy) in sample.damaged_copies().enumerate() {
+        let events = sample.events();
+        let copies = sample.copies_with_a_misplaced_event().chain(sample.damaged_copies());
+        for (number, copy) in copies.enumerate() {
+            let is_intact = |event: &Range<usize>| copy[..event.end] == sample.log[..event.end];
             drop(copy_transactions(copy.as_slice(), std::io::sink(), |_| true));
             let (tail, (printed, _)) = (sample.find(directory.path(), &copy), print(&copy).await);
             // The first event says whether the others have checksums.
-            if checksum == "NONE" || copy[..format_end] != sample.log[..format_end] {
+            if checksum == "NONE" || !is_intact(&events[0]) {
                 continue;
             }
-            assert!(lines.starts_with(&printed), "{number}: {printed:?}");
+            // In a saved tail, any event can be the second.
+            assert!(
+                !is_intact(&events[1]) || lines.starts_with(&printed),
+                "{number}: {printed:?}"
+            );
             let Ok(tail) = tail else { continue };
             assert!(sample.tail.contains(&tail.gtids), "{number}: {tail:?}");
             assert!(
