@@ -110,17 +110,26 @@ impl ShutdownWatch {
         spawn_blocking(move || fence.modified()).await.ok()?
     }
 
+    /// The report comes first, because it can only delay a failover, and a hung disk must not withhold it.
     async fn record(&self, shutdown: Option<UnfencedShutdown>) {
         if self.report.send_replace(shutdown) == shutdown {
             return;
         }
         let stored = match shutdown {
-            Some(shutdown) => fs::write(&self.file, serde_json::json!(shutdown).to_string()).await,
+            Some(shutdown) => self.store(shutdown).await,
             None => fs::remove_file(&self.file).await,
         };
         if let Err(error) = stored {
             tracing::warn!(%error, "cannot record the server's shutdown in sidecar.state-dir");
         }
+    }
+
+    async fn store(&self, shutdown: UnfencedShutdown) -> std::io::Result<()> {
+        let draft = self.file.with_extension("new");
+        fs::write(&draft, serde_json::json!(shutdown).to_string()).await?;
+        fs::File::open(&draft).await?.sync_all().await?;
+        fs::rename(&draft, &self.file).await?;
+        fs::File::open(self.file.with_file_name(".")).await?.sync_all().await
     }
 }
 

@@ -73,6 +73,7 @@ pub(super) fn select(survey: &Survey<'_>, named: Option<&SiteName>) -> Selection
     let candidates = assessments
         .iter()
         .map(|assessment| candidate_status(survey.group, assessment, assessments, chosen))
+        .map(|candidate| known::with_shutdown(survey, candidate))
         .collect();
     Selection { choice, candidates }
 }

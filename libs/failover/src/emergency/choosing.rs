@@ -209,7 +209,7 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
         Choice::Wait(wait) => {
             // A live server's transaction counts change with every survey and do not justify a status write. Newly seen
             // transactions that the server could lose do.
-            if is_wait_recorded(run, &wait) && !known::has_new_unapplied(&next.candidates, &run.candidates) {
+            if is_wait_recorded(run, &wait) && !known::has_new_evidence(&next.candidates, &run.candidates) {
                 next.candidates.clone_from(&run.candidates);
             }
             wait_on(group, next, &wait, now)

@@ -18,11 +18,30 @@ use crate::planned::follow_up;
 const SHUT_DOWN: &str =
     "the primary was shut down while its commits waited for a replica, so MySQL may have confirmed them without one";
 
-/// Whether the ackers' responses prove nothing. A wait for this reason outlasts the sidecar that reported it.
+fn records_shutdown(candidates: &[CandidateStatus]) -> bool {
+    let mut details = candidates.iter().filter_map(|candidate| candidate.detail.as_deref());
+    details.any(|detail| detail.starts_with(SHUT_DOWN))
+}
+
+/// Adds a shutdown with stalled commits to the former primary's entry, so that it outlasts the sidecar that reported it.
+pub(super) fn with_shutdown(survey: &Survey<'_>, mut candidate: CandidateStatus) -> CandidateStatus {
+    let run = survey.group.status.emergency.as_deref();
+    if run.and_then(|run| run.source_site.as_ref()) == Some(&candidate.name) && was_stalled_at_shutdown(survey) {
+        let rest = candidate.detail.map(|detail| format!("; {detail}")).unwrap_or_default();
+        candidate.detail = Some(format!("{SHUT_DOWN}{rest}"));
+    }
+    candidate
+}
+
+/// Whether a survey has found something that a later one might not.
+pub(super) fn has_new_evidence(now: &[CandidateStatus], recorded: &[CandidateStatus]) -> bool {
+    has_new_unapplied(now, recorded) || records_shutdown(now) && !records_shutdown(recorded)
+}
+
+/// Whether the ackers' responses prove nothing.
 fn was_stalled_at_shutdown(survey: &Survey<'_>) -> bool {
     let run = survey.group.status.emergency.as_deref().filter(|_| !survey.is_forecast);
-    run.and_then(|run| run.wait_detail.as_deref())
-        .is_some_and(|detail| detail.starts_with(SHUT_DOWN))
+    run.is_some_and(|run| records_shutdown(&run.candidates))
         || survey
             .sites
             .iter()
@@ -37,7 +56,7 @@ fn has_complete_history(assessment: &Assessment<'_>) -> bool {
 }
 
 /// Whether a survey saw unapplied transactions, which a restart would lose, that the status does not record yet.
-pub(super) fn has_new_unapplied(now: &[CandidateStatus], recorded: &[CandidateStatus]) -> bool {
+fn has_new_unapplied(now: &[CandidateStatus], recorded: &[CandidateStatus]) -> bool {
     let set = |candidate: &CandidateStatus| candidate.unapplied_gtid.as_deref()?.parse::<GtidSet>().ok();
     now.iter().any(|candidate| {
         let before = recorded

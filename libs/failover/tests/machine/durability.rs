@@ -1,12 +1,13 @@
 //! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
 //! primary is lost.
 
-use bloodraven_failover::durability::{ackers_to_stop, quorum, with_acker_listed};
+use bloodraven_failover::durability::{STALLED_AT_SHUTDOWN, ackers_to_stop, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target};
 use bloodraven_failover::planned::spare_ackers::abandoned_target;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{EmergencyFailover, EventReason, Phase, SiteName, SiteSpec};
@@ -114,6 +115,20 @@ fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, expected_text: &s
     assert_eq!(waiting.reason, EmergencyWaitReason::AckersSilent);
     assert!(waiting.detail.contains(expected_text), "{}", waiting.detail);
     assert_eq!(choose_site(group, surveyed, Some(PDX)), Ok(site(PDX)));
+}
+
+/// A shutdown with stalled commits is remembered after its sidecar is gone, even if the failover waited for something else.
+#[test]
+fn a_stalled_shutdown_outlasts_its_report() {
+    let (mut group, mut reported) = survey(1, &[]);
+    let (_, unreported) = survey(1, &[(PDX, 99), (FRA, 99)]);
+    assert_eq!(choose_site(&group, &unreported, None), Ok(site(PDX)));
+    reported.sites[0].problems = Some(vec![SiteProblem::new(STALLED_AT_SHUTDOWN, &[], "")]);
+    for surveyed in [&reported, &unreported] {
+        let candidates = choose_target(&group, surveyed, true, None).candidates;
+        group.status.emergency.as_mut().unwrap().candidates = candidates;
+        assert_waits_for_ackers(&group, &unreported, "was shut down");
+    }
 }
 
 /// Transactions that only a non-promotable site acknowledged are fetched to the target before the promotion.
