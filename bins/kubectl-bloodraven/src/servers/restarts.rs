@@ -60,7 +60,8 @@ fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
         return None;
     }
     let (name, seconds) = (pod.name(), pod.grace_period_seconds());
-    let (problem, change) = if !pod.has_pre_stop_hook("/prestop") {
+    let has_hook = pod.has_pre_stop_hook("/prestop");
+    let (problem, change) = if !has_hook {
         (
             "has no preStop hook for /prestop".to_owned(),
             "upgrade the mysql-group chart, or apply the current k8s/examples/sidecar.yaml".to_owned(),
@@ -75,9 +76,15 @@ fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
     } else {
         return None;
     };
-    let detail =
-        format!("pod {name} {problem}, so evicting it while it is the primary can cause an emergency failover");
-    Some(Finding::warning(detail).with_fix(format!("{change}; then kubectl bloodraven rollout {}", group.key.name)))
+    let detail = format!("pod {name} {problem}, so evicting it while it is the primary can");
+    let finding = if !has_hook && durability::wait_count(&group.spec).is_some() {
+        Finding::error(format!(
+            "{detail} make MySQL confirm commits that no replica has received"
+        ))
+    } else {
+        Finding::warning(format!("{detail} cause an emergency failover"))
+    };
+    Some(finding.with_fix(format!("{change}; then kubectl bloodraven rollout {}", group.key.name)))
 }
 
 fn report_rolling_update(name: &str) -> Finding {
@@ -133,6 +140,7 @@ fn check_acknowledgers(group: &Group) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use bloodraven_prerequisites::Severity;
+    use bloodraven_types::enums::Durability;
     use serde_json::json;
 
     use super::*;
@@ -140,6 +148,7 @@ mod tests {
     use crate::fixture::Fixture;
 
     /// A pod, `StatefulSet` and Service as in the examples have no finding, and each deviation has exactly one.
+    /// Under `SemiSync`, a missing hook is an error.
     #[tokio::test]
     async fn each_unsafe_setting_is_reported() {
         let group = Fixture::idle().group();
@@ -195,6 +204,14 @@ mod tests {
             .await;
             let found = check_restarts(&server, &group).await;
             assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+            let mut semi_sync = group.clone();
+            semi_sync.spec.durability = Durability::SemiSync;
+            let is_loss =
+                |finding: &Finding| finding.severity == Severity::Error && finding.detail.contains("confirm commits");
+            assert_eq!(
+                check_restarts(&server, &semi_sync).await.iter().any(is_loss),
+                hook != "/prestop"
+            );
             if let Some((severity, detail)) = expected {
                 assert!(
                     found[0].severity == severity && found[0].detail.contains(detail),
