@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_tasks::cli::{Chaos, Driver};
-use bloodraven_tasks::{Workspace, commit_number};
+use bloodraven_tasks::{Workspace, commit_number, part_of};
 use tokio::sync::RwLock;
 
 use crate::environment::{ComposeGroup, Project, ProjectOptions, with_project};
@@ -168,13 +168,8 @@ fn select_scenarios(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Ve
     // CI runs the suite for every second commit.
     let of_commit = || commit_number(workspace.root()).unwrap_or_default() / 2 % Chaos::PARTS + 1;
     let part = options.part.unwrap_or_else(of_commit);
-    scenarios.retain(|scenario| options.all || !scenario.is_long());
-    // Adjacent scenarios are similar, so a part takes every nth one.
-    let numbered = scenarios.into_iter().zip(0_u64..);
-    Ok(numbered
-        .filter(|(_, number)| options.all || number % Chaos::PARTS + 1 == part)
-        .map(|(scenario, _)| scenario)
-        .collect())
+    scenarios.retain(|scenario| options.all || !scenario.is_long() && part_of(&scenario.name, Chaos::PARTS) == part);
+    Ok(scenarios)
 }
 
 /// Returns the report directory, which is next to cargo's build output.

@@ -176,11 +176,8 @@ async fn a_rewritten_annotation_survives_the_removal(cluster: &Cluster) {
 /// In a thousand interleavings of a user who rewrites the request and a controller that removes it, every request is
 /// either evaluated or replaced by the user's next one.
 /// spec: PF-REQ-08; report: B59
-///
-/// Only `cargo xtask test --all` covers more than a tenth of them.
 async fn no_interleaving_loses_a_request(cluster: &Cluster) {
-    let all = std::env::var("BLOODRAVEN_PART").is_ok_and(|part| part == "all");
-    let writes: u32 = if all { 1000 } else { 100 };
+    let writes: u32 = 1000;
     let key = cluster.create_example();
     let user = cluster.store("admin").await;
     let controller = cluster.store("bloodraven-admission").await;

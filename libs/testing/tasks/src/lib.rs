@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 pub use binaries::DEMO_BINARIES;
-pub use long::{LongTests, PART_VARIABLE, commit_number};
+pub use long::{LongTests, commit_number, part_of};
 pub use workspace::{Workspace, remove_package_env};
 
 /// The environment variable for the directory where tests on real servers write their results.

@@ -9,9 +9,6 @@ use crate::Workspace;
 /// The number of parts that the long tests are split into.
 const PARTS: u64 = 10;
 
-/// The environment variable that tells tests the selection: `none`, `3/10` or `all`.
-pub const PART_VARIABLE: &str = "BLOODRAVEN_PART";
-
 /// The selection of long tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LongTests {
@@ -33,7 +30,7 @@ impl LongTests {
     /// Whether the long test of this name is selected.
     #[must_use]
     pub fn has(self, name: &str) -> bool {
-        self == Self::All || self == Self::Part(part_of(name))
+        self == Self::All || self == Self::Part(part_of(name, PARTS))
     }
 
     /// Returns this part's share of `0..whole`.
@@ -57,11 +54,12 @@ impl fmt::Display for LongTests {
     }
 }
 
-/// The part of a test. It depends only on the name, so that a new test does not move the others.
-fn part_of(name: &str) -> u64 {
+/// The part of a test, from 1 to `parts`. It depends only on the name, so that a new test does not move the others.
+#[must_use]
+pub fn part_of(name: &str, parts: u64) -> u64 {
     // FNV-1a, because the standard library's hashers may change with the compiler. Its low bits are weak.
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    (name.bytes().fold(0xcbf2_9ce4_8422_2325, mix) >> 32) % PARTS + 1
+    (name.bytes().fold(0xcbf2_9ce4_8422_2325, mix) >> 32) % parts + 1
 }
 
 /// Returns the commit count of `HEAD`, or its commit time in a shallow clone. Returns `None` without Git, such as in an

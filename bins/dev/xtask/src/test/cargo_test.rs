@@ -6,26 +6,20 @@ use std::process::Stdio;
 use anyhow::{Context, bail};
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
+use bloodraven_tasks::{SITUATIONS_VARIABLE, Workspace};
 
 use super::level::{Count, Selection, is_provided, needs_servers, provided, test_targets};
-
-use super::stacks::Names;
 use super::{results_dir, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
 pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
-    let Selection { filter, long } = selection;
     let Some(arguments) = arguments(workspace, level)? else {
         return Ok(Count::default());
     };
     let names = stacks::select(workspace, level, selection)?;
-    let mut own: Vec<&str> = vec![filter.unwrap_or("--exact")];
-    match &names {
-        Names::Only(names) => own.extend(*names),
-        Names::Except(names) => own.extend(names.iter().flat_map(|name| ["--skip", name])),
-    }
-    let mut count = run_and_count(workspace, level, long, &arguments, &own)?;
+    let mut own: Vec<&str> = vec![selection.filter.unwrap_or("--exact")];
+    own.extend(names.iter().flatten().map(String::as_str));
+    let mut count = run_and_count(workspace, level, &arguments, &own)?;
     let provided = provided(level);
     let possible: Vec<_> = count
         .skipped
@@ -34,19 +28,13 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     if !possible.is_empty() {
         let mut only = vec!["--ignored", "--exact"];
         only.extend(possible.iter().map(|(name, _)| name.as_str()));
-        count = count.plus(&run_and_count(workspace, level, long, &arguments, &only)?);
+        count = count.plus(&run_and_count(workspace, level, &arguments, &only)?);
     }
     Ok(count)
 }
 
 /// Runs the targets and counts the results.
-fn run_and_count(
-    workspace: &Workspace,
-    level: Level,
-    long: LongTests,
-    targets: &[String],
-    own: &[&str],
-) -> anyhow::Result<Count> {
+fn run_and_count(workspace: &Workspace, level: Level, targets: &[String], own: &[&str]) -> anyhow::Result<Count> {
     let mut command = workspace.cargo(["test", "--workspace", "--no-fail-fast"]);
     command.args(targets).arg("--").args(own);
     if level == Level::Lab {
@@ -54,7 +42,6 @@ fn run_and_count(
     }
     command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
     command.env(SITUATIONS_VARIABLE, results_dir(workspace));
-    command.env(PART_VARIABLE, long.to_string());
     let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;
     let stdout = child.stdout.take().context("reading the output of cargo test")?;
     // Passing tests are not printed individually.

@@ -7,12 +7,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::run_with_heartbeat;
-use bloodraven_tasks::{PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
+use bloodraven_tasks::{SITUATIONS_VARIABLE, Workspace};
 use serde::Deserialize;
 
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
-
-use super::stacks::Names;
 use super::{junit, results_dir, stacks};
 
 /// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
@@ -54,16 +52,14 @@ pub(crate) fn is_installed(workspace: &Workspace) -> bool {
 
 /// Runs the level's tests whose names contain `filter`. Without a filter, only the selected long tests run.
 pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
-    let Selection { filter, long } = selection;
-    let exactly = |name: &str| format!(" + test(={name})");
-    let (operator, names): (char, String) = match stacks::select(workspace, level, selection)? {
-        Names::Only(names) => ('&', names.iter().copied().map(exactly).collect()),
-        Names::Except(names) => ('-', names.iter().map(|name| exactly(name)).collect()),
-    };
-    let expression = format!("({} {operator} (none(){names}))", expression(level));
+    let filter = selection.filter;
+    let mut expression = expression(level);
+    if let Some(names) = stacks::select(workspace, level, selection)? {
+        let names: Vec<String> = names.iter().map(|name| format!("test(={name})")).collect();
+        expression = format!("{expression} & ({})", names.join(" + "));
+    }
     let command = |expression: &str| {
         let mut command = nextest(workspace, "run", expression, filter);
-        command.env(PART_VARIABLE, long.to_string());
         // Use more threads than a small machine has CPUs: many tests mostly wait, especially those on real servers.
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         command.arg(format!("--test-threads={}", processors.max(SERVER_TESTS)));

@@ -7,10 +7,8 @@ use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{LongTests, Workspace};
 
-use super::level::Selection;
+use super::level::{Selection, needs_servers, test_targets};
 
-/// The targets of the full-stack tests.
-const TARGETS: [&str; 3] = ["--test=e2e", "--test=e2e_console", "--test=e2e_demo"];
 /// The tests that always run: one for each job that the README names.
 const QUICK: [&str; 12] = [
     "planned::failover_and_failback_under_load",
@@ -27,39 +25,36 @@ const QUICK: [&str; 12] = [
     "failovers::browser_follows_failovers",
 ];
 
-/// The tests of a level to run, by their exact names.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Names {
-    Only(&'static [&'static str]),
-    Except(Vec<String>),
-}
-
-/// With a filter, no test is excluded.
-pub(super) fn select(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Names> {
+/// The exact names of the level's tests to run, or `None` if only the filter restricts them.
+pub(super) fn select(
+    workspace: &Workspace,
+    level: Level,
+    selection: Selection<'_>,
+) -> anyhow::Result<Option<Vec<String>>> {
     if level != Level::Lab || selection.filter.is_some() || selection.long == LongTests::All {
-        return Ok(Names::Except(Vec::new()));
+        return Ok(None);
     }
     let _heartbeat = Heartbeat::begin("building tests");
     let mut command = workspace.cargo(["test", "--workspace"]);
-    command.args(TARGETS).args(["--", "--list"]);
+    for target in test_targets(workspace, needs_servers)? {
+        command.args(["--test", &target]);
+    }
+    command.args(["--", "--list"]);
     let listed = command.stderr(Stdio::inherit()).output().context("listing tests")?;
     if !listed.status.success() {
-        bail!("listing the full-stack tests failed with {}", listed.status);
+        bail!("listing the tests on real servers failed with {}", listed.status);
     }
     let listed = String::from_utf8_lossy(&listed.stdout);
     let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
-    select_from(&names, selection.long)
+    select_from(&names, selection.long).map(Some)
 }
 
-fn select_from(names: &[&str], long: LongTests) -> anyhow::Result<Names> {
+fn select_from(names: &[&str], long: LongTests) -> anyhow::Result<Vec<String>> {
     if let Some(missing) = QUICK.iter().find(|quick| !names.contains(quick)) {
         bail!("there is no test {missing}; update QUICK in {}", file!());
     }
-    if long == LongTests::None {
-        return Ok(Names::Only(&QUICK));
-    }
-    let others = names.iter().filter(|name| !QUICK.contains(name) && !long.has(name));
-    Ok(Names::Except(others.map(ToString::to_string).collect()))
+    let selected = names.iter().filter(|name| QUICK.contains(name) || long.has(name));
+    Ok(selected.map(ToString::to_string).collect())
 }
 
 #[cfg(test)]
@@ -69,7 +64,7 @@ mod tests {
     fn parts_that_run(test: &str, long_tests: &[&str]) -> Vec<u64> {
         let runs = |part: &u64| {
             let names = select_from(&[&QUICK, long_tests].concat(), LongTests::Part(*part));
-            matches!(names, Ok(Names::Except(excluded)) if excluded.iter().all(|name| name != test))
+            names.unwrap().iter().any(|name| name == test)
         };
         (1..=10).filter(runs).collect()
     }
@@ -86,7 +81,7 @@ mod tests {
     /// A quick test cannot drop out unnoticed when it is renamed.
     #[test]
     fn every_quick_test_must_exist() {
-        assert_eq!(select_from(&QUICK, LongTests::None).unwrap(), Names::Only(&QUICK));
+        assert_eq!(select_from(&QUICK, LongTests::None).unwrap(), QUICK);
         assert!(
             select_from(&QUICK[1..], LongTests::None)
                 .unwrap_err()
