@@ -114,6 +114,12 @@ impl Network {
         }))
     }
 
+    /// Delays each direction of the controllers' connections to one server.
+    pub fn delay_admin_port(&self, site: &str, delay: Duration) -> LinkHandle {
+        self.relays
+            .apply([rule_to_relays(vec![admin_relay(site)], LinkFault::Delay(delay))])
+    }
+
     /// Delays each direction of every connection to a site.
     pub fn delay_sites(&self, delay: Duration) -> LinkHandle {
         let sites = self.sites.keys();

@@ -170,12 +170,14 @@ struct Link {
 impl Link {
     async fn serve(self, client: TcpStream, server: SocketAddr) {
         // A caller must not learn through a cut link that the server is down.
-        self.wait_until_open(None).await;
+        let delay = self.wait_until_open(None).await;
         if self.faults().await.contains(&LinkFault::Reset) {
             let _ = client.set_zero_linger();
             return;
         }
         let Ok(server) = TcpStream::connect(server).await else {
+            // A refusal takes a round trip too.
+            tokio::time::sleep(2 * delay).await;
             let _ = client.set_zero_linger();
             return;
         };
