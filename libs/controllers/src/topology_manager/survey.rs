@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::common::time::timeout;
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
@@ -22,6 +21,7 @@ use super::account_check::is_account_unusable;
 use super::ackers::find_unlisted_ackers;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
+use crate::common::time::timeout;
 use crate::common::{inspection, probe};
 
 /// Timeout for probing a site. It is short because the lost primary is probed too.
@@ -147,7 +147,8 @@ fn add_problem(group: &Group, site: &mut SurveyedSite, code: &str, message: &str
 }
 
 /// Asks the former primary's sidecar, during the survey, how its server stopped. A running host refuses a connection within one
-/// round trip. Any other host is not waited for, since that would prolong the outage.
+/// round trip, which can outlast the survey of nearer sites. A host that was silent before is not waited for, since that would
+/// prolong the outage.
 async fn with_source_shutdown<P: Ports, X: Sidecars>(
     ctx: &StepContext<P>,
     sidecars: &X,
@@ -160,14 +161,22 @@ async fn with_source_shutdown<P: Ports, X: Sidecars>(
         return survey.await;
     };
     let began = ctx.clock.monotonic();
-    let probe = Box::pin(probe::probe_for_detector(ctx, group, source, PROBE_TIMEOUT));
-    let survey = match select(probe, survey).await {
-        Either::Left((_, survey)) if ctx.clock.monotonic() < began + PROBE_TIMEOUT => survey,
-        Either::Left((_, survey)) => return survey.await,
-        Either::Right((surveyed, _)) => return surveyed,
-    };
+    let is_running = Box::pin(async {
+        probe::probe_for_detector(ctx, group, source, PROBE_TIMEOUT).await;
+        ctx.clock.monotonic() < began + PROBE_TIMEOUT
+    });
+    let was_silent = fitness::status_of(group, &source.name).is_some_and(probe::has_timed_out);
     let access = group.into();
-    let (mut surveyed, report) = futures::join!(survey, sidecars.report(&access, source));
+    let (mut surveyed, report) = match select(is_running, survey).await {
+        Either::Left((true, survey)) => futures::join!(survey, sidecars.report(&access, source)),
+        Either::Left((false, survey)) => return survey.await,
+        Either::Right((surveyed, is_running)) => {
+            if was_silent || timeout(&ctx.clock, OPTIONAL_PROBE_TIMEOUT, is_running).await != Some(true) {
+                return surveyed;
+            }
+            (surveyed, sidecars.report(&access, source).await)
+        }
+    };
     let shutdown = report.ok().and_then(|report| report.unfenced_shutdown);
     let site = surveyed.sites.iter_mut().find(|site| site.site == source.name);
     if let Some(site) = site.filter(|_| shutdown.is_some_and(|shutdown| shutdown.was_stalled)) {

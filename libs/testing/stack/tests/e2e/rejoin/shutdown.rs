@@ -1,13 +1,13 @@
 //! A primary is shut down while a commit waits for an acknowledgement.
 
-use bloodraven_lab::LinkHandle;
+use bloodraven_lab::{LinkFault, LinkHandle};
 use bloodraven_types::enums::{DivergentTail, EmergencyWaitReason};
 
 use super::*;
 
 /// The sidecar kills a server whose shutdown outlasts the lease, before it confirms anything.
 fn with_long_lease(options: StackOptions) -> StackOptions {
-    options.with_spec("sidecar", serde_json::json!({ "leaseTimeout": "20s" }))
+    options.with_spec("sidecar", serde_json::json!({ "leaseTimeout": "30s" }))
 }
 
 /// Shuts down the primary during a commit. The commit must fail if the hook runs, and succeed otherwise.
@@ -51,17 +51,21 @@ async fn the_hook_keeps_a_shutdown_from_confirming_commits() -> TestResult {
     Ok(stack.down().await?)
 }
 
-/// Without the hook MySQL confirms the commit, so the failover waits for that server, and every site gets the row.
+/// Without the hook MySQL confirms the commit, so the failover waits for that server, however distant, and every site gets the row.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_waits_for_a_commit_that_a_shutdown_confirms() -> TestResult {
     let stack = start_group(with_long_lease(automatic("shutdown-waits"))).await?;
+    // A released lease would show the failover that the host is running.
+    let no_release = stack.network()?.disturb_sidecar(IAD, LinkFault::Cut);
     let cut = shut_down_during_commit(&stack, false).await?;
+    let distance = stack.network()?.delay_admin_port(IAD, Duration::from_millis(120));
     stack.start(Component::TopologyManager).await?;
     let is_waiting = |group: &Group| {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::AckersSilent))
     };
     stack.wait_until("the wait", SCENARIO_TIMEOUT, is_waiting).await?;
+    drop((distance, no_release));
     stack.kill_sidecar(IAD).await?;
     assert_holds_for("the wait", Duration::from_secs(3), async || {
         Ok(is_waiting(&stack.read_group().await?))
