@@ -29,6 +29,8 @@ const WORLDS: u64 = 1_000;
 /// The most worlds to search for a mutant. One mutant shows only if a slow response comes right before the leader is
 /// cut off.
 const MAX_WORLDS: u64 = 20_000;
+/// The search begins at a world that shows that mutant. If the election changes, it only takes longer.
+const FIRST_SEARCHED_WORLD: u64 = 3_112;
 
 /// A deliberate bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -464,7 +466,7 @@ fn every_mutant_is_detected() {
         Mutant::NoRecheckAfterPause,
         Mutant::ReadAsProof,
     ] {
-        let found = (0..MAX_WORLDS).any(|seed| run_simulation(seed, Some(mutant)).is_err());
+        let found = (0..MAX_WORLDS).any(|offset| run_simulation(FIRST_SEARCHED_WORLD + offset, Some(mutant)).is_err());
         assert!(found, "{mutant:?} is not found");
     }
 }
