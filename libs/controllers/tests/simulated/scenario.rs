@@ -42,9 +42,14 @@ pub(crate) fn run_planned_failover(world: &World) -> Group {
 /// Waits until `reached` is true for the group, and fails after `seconds`.
 pub(crate) async fn wait_for(world: &World, seconds: u32, reached: impl Fn(&Group) -> bool) {
     let end = world.time.now() + Duration::from_secs(1) * seconds;
-    while !reached(&world.group()) {
+    let mut group = world.group();
+    while !reached(&group) {
         assert!(world.time.now() < end, "not reached\n{}", world.journal().text());
         world.time.sleep(Duration::from_millis(1)).await;
+        // A copy for each millisecond would cost more than the simulation.
+        if world.state().api.group().resource_version != group.resource_version {
+            group = world.group();
+        }
     }
 }
 
