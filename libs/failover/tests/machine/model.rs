@@ -24,7 +24,7 @@ const PAST_DEADLINE_SECONDS: i64 = 1000;
 const MAX_LATE_TIMERS: i64 = 4;
 
 /// One state of the whole system.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct State {
     group: Group,
     now: i64,
@@ -302,7 +302,9 @@ fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<P
         let run = state.group.run().unwrap();
         phases.insert(run.phase);
         outcomes.extend(run.result.as_ref().map(|result| result.outcome));
-        for next in state.successors().into_iter().map(State::without_stale_facts) {
+        // Most steps repeat a report or are ignored, and a comparison is much cheaper than a key.
+        let changed = state.successors().into_iter().filter(|next| *next != state);
+        for next in changed.map(State::without_stale_facts) {
             if seen.insert(next.key()) {
                 open.push_back(next);
             }
