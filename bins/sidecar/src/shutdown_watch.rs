@@ -124,11 +124,10 @@ impl ShutdownWatch {
         }
     }
 
+    /// Writes in place, because the sidecar may be stopped during the sync.
     async fn store(&self, shutdown: UnfencedShutdown) -> std::io::Result<()> {
-        let draft = self.file.with_extension("new");
-        fs::write(&draft, serde_json::json!(shutdown).to_string()).await?;
-        fs::File::open(&draft).await?.sync_all().await?;
-        fs::rename(&draft, &self.file).await?;
+        fs::write(&self.file, serde_json::json!(shutdown).to_string()).await?;
+        fs::File::open(&self.file).await?.sync_all().await?;
         fs::File::open(self.file.with_file_name(".")).await?.sync_all().await
     }
 }
