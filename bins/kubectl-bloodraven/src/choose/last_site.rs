@@ -185,12 +185,11 @@ fn count_other_ackers(group: &Group, site: &SiteName) -> usize {
 }
 
 fn describe_loss(group: &Group, site: &SiteName) -> String {
+    // Errant transactions are no part of the group's history, whichever site is promoted.
     let executed = |site: &SiteName| {
-        fitness::status_of(group, site)?
-            .gtid_executed
-            .as_deref()?
-            .parse::<GtidSet>()
-            .ok()
+        let status = fitness::status_of(group, site)?;
+        let parse = |set: &Option<String>| set.as_deref()?.parse::<GtidSet>().ok();
+        Some(parse(&status.gtid_executed)?.subtract(&parse(&status.divergent_gtid).unwrap_or_default()))
     };
     let seen = group.spec.sites.iter().filter_map(|other| executed(&other.name));
     let seen = seen.fold(GtidSet::new(), |all, set| all.union(&set));

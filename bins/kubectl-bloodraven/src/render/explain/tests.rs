@@ -271,6 +271,20 @@ fn only_a_possible_failover_is_promised() {
     }
 }
 
+/// The loss from promoting the last site does not include another site's errant transactions.
+#[test]
+fn errant_transactions_are_not_counted_as_lost() {
+    let gtids = |range: &str| Some(format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{range}"));
+    let sites = Fixture::with_sites([("unreachable", 1), ("unreachable", 1), ("read-only", 1)]);
+    let mut group = sites.status("activeSite", json!(null)).group();
+    for (site, range) in group.status.sites.iter_mut().zip(["1-9", "1-4", "1-2"]) {
+        site.gtid_executed = gtids(range);
+    }
+    group.status.sites[0].divergent_gtid = gtids("5-9");
+    let output = explain(&group, None, now());
+    assert!(output.contains("last seen with 2 transactions"), "{output}");
+}
+
 /// The advice for an obstacle to a future failover is a command.
 #[test]
 fn an_obstacle_has_a_command() {
