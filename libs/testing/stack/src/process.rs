@@ -57,20 +57,21 @@ impl Process {
         let errors = log
             .try_clone()
             .map_err(|source| StackError::io("open", &plan.log, source))?;
-        let mut command = spawner::command_killed_on_exit(&plan.path);
+        // Linux divides CPU time between sessions (autogroup in sched(7)), and each server has its own. In ours, the components
+        // of all tests together would get one server's share. Ctrl-C also reaches only this process, which tears the stack down.
+        let mut command = spawner::command_killed_on_exit("setsid".as_ref());
         command
+            .arg(&plan.path)
             .args(&plan.arguments)
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors);
-        // Components read configuration from the environment, so they must not inherit ours. A separate process group
-        // makes Ctrl-C reach only this process, which then tears the stack down.
+        // Components read configuration from the environment, so they must not inherit ours.
         command
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("RUST_BACKTRACE", "1");
         command.envs(plan.environment.iter().map(|(name, value)| (name, value)));
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let child = spawner::spawn(command).map_err(|source| StackError::io("start", &plan.path, source))?;
         Ok(Self {
             program: plan.program,
