@@ -15,6 +15,10 @@ pub(crate) fn run(workspace: &Workspace, task: &cli::Lab) -> anyhow::Result<()> 
             println!("lab {name} is down");
             Ok(())
         }
+        cli::Lab::Prune => {
+            Lab::remove_abandoned();
+            Ok(())
+        }
         cli::Lab::Status { name, json } => status(name.as_deref(), *json),
     }
 }

@@ -1,7 +1,7 @@
 //! Delegates subcommands with heavy dependencies to other binaries, which are built on demand and parse the same
 //! command line.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -49,8 +49,18 @@ pub(crate) fn emergency(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Prints the table of results that the tests wrote to `dir`.
 pub(crate) fn situations(workspace: &Workspace, dir: &Path) -> anyhow::Result<()> {
-    let mut command = Command::new(workspace.programs().join(DEVTOOLS));
-    let status = command.arg("situations").arg(dir).status();
+    run_devtools(workspace, &["situations".as_ref(), dir.as_ref()])
+}
+
+/// Stops the servers that the tests have shared.
+pub(crate) fn prune_labs(workspace: &Workspace) -> anyhow::Result<()> {
+    run_devtools(workspace, &["lab".as_ref(), "prune".as_ref()])
+}
+
+fn run_devtools(workspace: &Workspace, arguments: &[&OsStr]) -> anyhow::Result<()> {
+    let status = Command::new(workspace.programs().join(DEVTOOLS))
+        .args(arguments)
+        .status();
     let status = status.with_context(|| format!("running {DEVTOOLS}"))?;
     if !status.success() {
         bail!("{DEVTOOLS} failed with {status}");

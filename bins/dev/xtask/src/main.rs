@@ -37,7 +37,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Task::Layers => layers::run(workspace),
         Task::Schema(_) | Task::Crd(_) | Task::Reference(_) => helper::build_and_exec(workspace, Build::Generator),
         Task::Lab(Lab::Install { parts }) => install(workspace, parts),
-        Task::Lab(Lab::Up { .. } | Lab::Down { .. } | Lab::Status { .. }) | Task::Situations { .. } => {
+        Task::Lab(Lab::Up { .. } | Lab::Down { .. } | Lab::Prune | Lab::Status { .. }) | Task::Situations { .. } => {
             helper::build_and_exec(workspace, Build::Devtools)
         }
         Task::Cluster(task) => cluster(workspace, task),

@@ -28,7 +28,7 @@ impl Cluster {
     pub(crate) async fn up(hint: &str) -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../k8s");
         let options = LabOptions::for_test(hint)
-            .with_kube()
+            .with_shared_kube()
             .with_manifests(root.join("crds"))
             .with_manifests(root.join("rbac"));
         Self {

@@ -1,4 +1,4 @@
-//! A minimal HTTP client for monitoring endpoints.
+//! A minimal HTTP client for monitoring endpoints and etcd.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,6 +8,8 @@ use tokio::net::TcpStream;
 
 /// Time allowed for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time allowed for a request that is not repeated.
+const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a GET request and returns the status code and body, or `None` if there is no valid response in time.
 pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
@@ -16,7 +18,19 @@ pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
 
 /// Like [`get`], for a request that takes longer.
 pub async fn get_within(timeout: Duration, address: SocketAddr, path: &str) -> Option<(u16, String)> {
-    tokio::time::timeout(timeout, exchange(address, path))
+    send(timeout, address, &format!("GET {path}"), "").await
+}
+
+/// Like [`get`], for a POST request.
+pub(crate) async fn post(address: SocketAddr, path: &str, body: &str) -> Option<(u16, String)> {
+    send(POST_TIMEOUT, address, &format!("POST {path}"), body).await
+}
+
+async fn send(timeout: Duration, address: SocketAddr, target: &str, body: &str) -> Option<(u16, String)> {
+    // With HTTP/1.0 the response is not chunked and ends when the connection closes.
+    let length = body.len();
+    let request = format!("{target} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{body}");
+    tokio::time::timeout(timeout, exchange(address, &request))
         .await
         .ok()?
         .ok()
@@ -24,12 +38,9 @@ pub async fn get_within(timeout: Duration, address: SocketAddr, path: &str) -> O
         .and_then(parse)
 }
 
-async fn exchange(address: SocketAddr, path: &str) -> std::io::Result<String> {
+async fn exchange(address: SocketAddr, request: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
-    // With HTTP/1.0 the response is not chunked and ends when the connection closes.
-    stream
-        .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())
-        .await?;
+    stream.write_all(request.as_bytes()).await?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await?;
     Ok(String::from_utf8_lossy(&response).into_owned())

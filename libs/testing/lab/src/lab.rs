@@ -1,6 +1,7 @@
 //! The lab lifecycle: plan, start, attach, detach and tear down.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,9 +10,9 @@ use futures::future::try_join_all;
 
 use crate::error::LabError;
 use crate::files;
-use crate::install::{Part, mysql_template};
+use crate::install::mysql_template;
 use crate::manifests;
-use crate::options::{CacheImplementation, LabOptions};
+use crate::options::LabOptions;
 use crate::plan;
 use crate::ports;
 use crate::power;
@@ -33,27 +34,34 @@ pub struct Lab {
     pub(crate) state: LabState,
     owned: bool,
     exits: Mutex<HashMap<ProcessName, ExitCell>>,
+    shared_kube: Option<Box<SharedKube>>,
+}
+
+/// The exclusive use of a shared API server.
+#[derive(Debug)]
+pub(crate) struct SharedKube {
+    pub(crate) lab: Lab,
+    pub(crate) _lock: File,
 }
 
 impl Lab {
-    /// Starts the servers selected by `options` and waits until all are ready: replication is running, the first site
-    /// is writable, JetStream has a leader, and the manifests are applied. On failure, nothing is left running.
-    ///
-    /// # Errors
-    /// `NotInstalled`, `AlreadyUp`, `Option`, or the error and log tail of the server that failed to start.
-    pub async fn up(options: LabOptions) -> Result<Self, LabError> {
-        options.check()?;
-        check_parts(&options)?;
-        sweep_abandoned();
-        let mut lab = Self::create(&options)?;
+    /// Starts every server that is not borrowed.
+    pub(crate) async fn start_servers(options: &LabOptions, shared_kube: Option<SharedKube>) -> Result<Self, LabError> {
+        let mut lab = Self::create(options)?;
         let dir = lab.dir.clone();
         let credentials = lab.state.credentials.clone();
-        let planned_options = options.clone();
+        let mut planned_options = options.clone();
+        planned_options.kube &= shared_kube.is_none();
         lab.state = run_blocking(move || plan::plan(&dir, &planned_options, credentials)).await?;
+        if let Some(shared) = shared_kube {
+            lab.state.kube.clone_from(&shared.lab.state.kube);
+            lab.state.processes.extend_from_slice(&shared.lab.state.processes);
+            lab.shared_kube = Some(Box::new(shared));
+        }
         lab.state.write(&lab.dir)?;
-        let kube = lab.start_kube(&options);
+        let kube = lab.start_kube(options);
         tokio::try_join!(
-            lab.start_mysql(&options),
+            lab.start_mysql(options),
             lab.start_nats(),
             lab.start_valkey(),
             lab.start_if_planned(ProcessName::Knot),
@@ -91,6 +99,7 @@ impl Lab {
             state,
             owned: false,
             exits: Mutex::default(),
+            shared_kube: None,
         })
     }
 
@@ -105,7 +114,11 @@ impl Lab {
     /// # Errors
     /// `Io` if the state cannot be written. Dropping this value then still tears the lab down.
     pub fn detach(&mut self) -> Result<(), LabError> {
-        self.state.owner = None;
+        self.give_to(None)
+    }
+
+    pub(crate) fn give_to(&mut self, owner: Option<ProcessId>) -> Result<(), LabError> {
+        self.state.owner = owner;
         self.state.write(&self.dir)?;
         self.owned = false;
         Ok(())
@@ -123,12 +136,31 @@ impl Lab {
         self.tear_down().and(checked)
     }
 
+    /// Tears down labs whose owner exited without cleaning up, such as a killed test.
+    pub fn remove_abandoned() {
+        for (name, dir) in state::known_labs() {
+            let Ok(lab) = Self::attach_to(&dir) else { continue };
+            if lab
+                .state
+                .owner
+                .is_some_and(|owner| owner.state() == ProcessState::Stopped)
+                && let Err(error) = lab.down()
+            {
+                tracing::warn!(lab = name, %error, "failed to tear down an abandoned lab");
+            }
+        }
+    }
+
     /// Searches all logs for the lab's passwords and for private keys.
     ///
     /// # Errors
     /// `SecretInLog`, or `Io` if a log cannot be read.
     pub fn check_logs(&self) -> Result<(), LabError> {
-        crate::leaks::check_logs(&self.dir, self.credentials())
+        // A shared API server has its logs in another lab's directory.
+        let dirs = self.state.processes.iter().filter_map(|spec| spec.dir.parent());
+        let dirs: BTreeSet<&Path> = dirs.chain([self.dir()]).collect();
+        dirs.into_iter()
+            .try_for_each(|dir| crate::leaks::check_logs(dir, self.credentials()))
     }
 
     /// The lab's name.
@@ -298,6 +330,7 @@ impl Lab {
             state,
             owned: true,
             exits: Mutex::default(),
+            shared_kube: None,
         };
         lab.state.write(&lab.dir)?;
         Ok(lab)
@@ -402,7 +435,7 @@ impl Lab {
     }
 
     async fn start_kube(&self, options: &LabOptions) -> Result<(), LabError> {
-        if self.state.kube.is_none() {
+        if self.state.kube.is_none() || self.shared_kube.is_some() {
             return Ok(());
         }
         for name in [ProcessName::Etcd, ProcessName::KubeApiserver] {
@@ -426,7 +459,9 @@ impl Lab {
     }
 
     fn tear_down(&self) -> Result<(), LabError> {
-        process::kill_all(&self.state.processes)?;
+        let mut own = self.state.processes.clone();
+        own.retain(|spec| spec.dir.starts_with(&self.dir));
+        process::kill_all(&own)?;
         self.state.mysql.iter().for_each(power::detach_volume);
         files::remove_all(&self.dir)?;
         ports::release(&self.dir);
@@ -450,37 +485,6 @@ fn local(node: &MysqlNode) -> LocalServer<'_> {
         site: &node.site,
         socket: &node.socket,
     }
-}
-
-/// Tears down labs whose owner exited without cleaning up, such as a killed test.
-fn sweep_abandoned() {
-    for (name, dir) in state::known_labs() {
-        let Ok(lab) = Lab::attach_to(&dir) else { continue };
-        if lab
-            .state
-            .owner
-            .is_some_and(|owner| owner.state() == ProcessState::Stopped)
-            && let Err(error) = lab.down()
-        {
-            tracing::warn!(lab = name, %error, "failed to tear down an abandoned lab");
-        }
-    }
-}
-
-fn check_parts(options: &LabOptions) -> Result<(), LabError> {
-    let wanted = [
-        (options.mysql, Part::Mysql),
-        (options.nats, Part::Nats),
-        (options.kube, Part::Kube),
-        (options.knot, Part::Knot),
-        (options.s3, Part::S3),
-        (
-            options.valkey && options.cache == CacheImplementation::Valkey,
-            Part::Valkey,
-        ),
-    ];
-    let mut wanted = wanted.into_iter().filter(|(wanted, _)| *wanted);
-    Ok(wanted.try_for_each(|(_, part)| part.check())?)
 }
 
 /// Runs `work` on the blocking thread pool.

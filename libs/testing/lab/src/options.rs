@@ -10,6 +10,8 @@ use crate::error::LabError;
 
 /// Maximum length of a lab name, because Unix socket paths are limited in length.
 const NAME_LENGTH: usize = 40;
+/// Set by `cargo xtask test`, which removes the shared servers after the last test.
+const SHARE_SERVERS_VARIABLE: &str = "BLOODRAVEN_SHARE_SERVERS";
 
 /// A site's role, as in `spec.sites[].role`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +81,9 @@ pub struct LabOptions {
     pub nats_authorization: Option<String>,
     /// Starts etcd and a Kubernetes API server.
     pub kube: bool,
+    /// Borrows them from the process with this ID instead. They keep running until it has exited and
+    /// [`crate::Lab::remove_abandoned`] is called.
+    pub kube_owner: Option<i32>,
     /// Starts a cache server for each site; the first one is the primary of the others.
     pub valkey: bool,
     /// The cache server implementation.
@@ -133,6 +138,7 @@ impl Default for LabOptions {
             single_nats: false,
             nats_authorization: None,
             kube: true,
+            kube_owner: None,
             valkey: false,
             cache: CacheImplementation::default(),
             knot: false,
@@ -191,6 +197,13 @@ impl LabOptions {
     #[must_use]
     pub fn with_kube(self) -> Self {
         Self { kube: true, ..self }
+    }
+
+    /// Enables the Kubernetes API server, and reuses that of an earlier test if the test runner has offered to clean up.
+    #[must_use]
+    pub fn with_shared_kube(mut self) -> Self {
+        self.kube_owner = std::env::var_os(SHARE_SERVERS_VARIABLE).map(|_| nix::unistd::getppid().as_raw());
+        self.with_kube()
     }
 
     /// Enables an additional Kubernetes API, such as `apps/v1`.

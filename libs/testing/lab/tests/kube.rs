@@ -2,12 +2,13 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic as tests may")]
 
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::{Lab, LabError, LabOptions, ProcessName};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
-use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -259,4 +260,50 @@ async fn pods_of_a_group_carry_its_labels() {
     }
     let proxy = lab.service_proxy("default", "orders", "primary").await.unwrap();
     assert_eq!(proxy.target(), None);
+}
+
+/// A shared API server serves one lab at a time, keeps no object of the previous one, is replaced after any other change,
+/// and is removed after its owner has exited.
+#[tokio::test]
+async fn a_shared_api_server_is_as_good_as_new() {
+    let mut owner = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let kube_owner = i32::try_from(owner.id()).ok();
+    let borrow = async || {
+        let options = LabOptions {
+            kube_owner,
+            ..LabOptions::for_test("borrower").with_kube()
+        };
+        let lab = Lab::up(options).await.unwrap();
+        let (client, kubeconfig) = (
+            lab.kube_client("admin").await.unwrap(),
+            lab.kubeconfig("admin").unwrap(),
+        );
+        (lab, client, kubeconfig)
+    };
+    let (lab, client, first) = borrow().await;
+    let maps: Api<ConfigMap> = Api::default_namespaced(client);
+    let map = serde_json::json!({ "metadata": { "name": "left", "finalizers": ["example.com/stuck"] } });
+    maps.create(&PostParams::default(), &serde_json::from_value(map).unwrap())
+        .await
+        .unwrap();
+    lab.down().unwrap();
+
+    let (lab, client, reused) = borrow().await;
+    assert_eq!(reused, first);
+    assert_eq!(maps.get_opt("left").await.unwrap(), None);
+    let bindings: Api<ClusterRoleBinding> = Api::all(client);
+    bindings
+        .delete("system:discovery", &DeleteParams::default())
+        .await
+        .unwrap();
+    lab.down().unwrap();
+
+    let (lab, _, replacement) = borrow().await;
+    assert!(!first.exists());
+    let (other_lab, _, other) = borrow().await;
+    assert_ne!(other, replacement);
+    drop((lab, other_lab));
+    owner.wait().unwrap();
+    Lab::remove_abandoned();
+    assert!(!replacement.exists() && !other.exists());
 }

@@ -81,6 +81,7 @@ impl StackOptions {
     pub fn for_test(hint: &str) -> Self {
         let mut options = Self::for_tool(hint);
         (options.is_test, options.lab.single_nats) = (true, true);
+        options.lab = options.lab.with_shared_kube();
         options
     }
 

@@ -108,6 +108,8 @@ pub enum Lab {
         #[arg(long, default_value = "default")]
         name: String,
     },
+    /// Stop the labs of tests that have exited, and remove their files.
+    Prune,
     /// Show the lab's processes.
     Status {
         /// The lab's name. Default: every lab.

@@ -4,12 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context, bail};
+use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_tasks::{SITUATIONS_VARIABLE, Workspace};
 
 use super::level::{Count, Selection, is_provided, needs_servers, provided, test_targets};
-use super::{results_dir, stacks};
+use super::{set_environment, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
 pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
@@ -40,8 +40,7 @@ fn run_and_count(workspace: &Workspace, level: Level, targets: &[String], own: &
     if level == Level::Lab {
         command.arg("--test-threads=2");
     }
-    command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
-    command.env(SITUATIONS_VARIABLE, results_dir(workspace));
+    set_environment(workspace, &mut command);
     let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;
     let stdout = child.stdout.take().context("reading the output of cargo test")?;
     // Passing tests are not printed individually.

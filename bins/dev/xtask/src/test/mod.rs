@@ -15,12 +15,13 @@ mod nextest;
 mod stacks;
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
 use bloodraven_server_binaries::Part;
 use bloodraven_tasks::cli::{Level, Test};
-use bloodraven_tasks::{LongTests, Workspace};
+use bloodraven_tasks::{LongTests, SITUATIONS_VARIABLE, Workspace};
 
 use crate::helper;
 use crate::prepare::{Build, Prerequisites, prepare};
@@ -99,6 +100,9 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
             Level::Unit | Level::Lab | Level::Doc => cargo_test::run(workspace, level, selection),
             Level::Simulation => crate::sim::level::run(workspace, selection),
         };
+        if level == Level::Lab {
+            helper::prune_labs(workspace)?;
+        }
         let mut count = count.with_context(|| format!("running the {}", title(level)))?;
         count.elapsed = started.elapsed();
         counts.push((level, count));
@@ -117,6 +121,13 @@ fn everything() -> Prerequisites<'static> {
         build: Build::Everything,
         release: false,
     }
+}
+
+/// Tells the tests where the binaries are, where their results go, and that they may share servers.
+fn set_environment(workspace: &Workspace, command: &mut Command) {
+    command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
+    command.env(SITUATIONS_VARIABLE, results_dir(workspace));
+    command.env("BLOODRAVEN_SHARE_SERVERS", "1");
 }
 
 /// The directory where tests write their rows of the results table.

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
+use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::run_with_heartbeat;
-use bloodraven_tasks::{SITUATIONS_VARIABLE, Workspace};
 use serde::Deserialize;
 
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
-use super::{junit, results_dir, stacks};
+use super::{junit, set_environment, stacks};
 
 /// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
 const SERVER_TESTS: usize = 3;
@@ -110,8 +110,7 @@ fn expression(level: Level) -> String {
 fn nextest(workspace: &Workspace, task: &str, expression: &str, filter: Option<&str>) -> Command {
     let mut command = workspace.cargo(["nextest", task, "--workspace", "-E", expression]);
     command.args(filter);
-    command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
-    command.env(SITUATIONS_VARIABLE, results_dir(workspace));
+    set_environment(workspace, &mut command);
     command
 }
 
