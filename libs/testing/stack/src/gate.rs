@@ -18,8 +18,8 @@ use crate::error::StackError;
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 /// Time allowed for a client's disconnect to be detected.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(50);
-/// Time allowed for the expected statement to arrive.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time allowed for the expected statement to arrive. It includes the admission of a run, which waits for a busy machine.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The point at which a statement is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

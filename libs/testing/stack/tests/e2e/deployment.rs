@@ -257,7 +257,7 @@ async fn assert_not_renewed(stack: &Stack, arguments: &[&str], cause: &str) -> T
 /// spec: PF-ADM-07, PF-TOP-07
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_hold_is_not_renewed() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("revocation").without_sidecars()).await?;
+    let stack = Stack::up(StackOptions::for_test("revocation")).await?;
     hold_when_stable(&stack).await?;
     patch_status(&stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
     wait_for_event(&stack, "DeploymentLeaseRevoked", "the primary has changed").await?;

@@ -30,9 +30,8 @@ fn findings_of(answer: &Value, check: &str) -> Vec<Value> {
 /// spec: X-DRY-01, X-PRE-01, X-LAG-01; report: B16, B24, B25, B33, B62
 #[tokio::test(flavor = "multi_thread")]
 async fn every_blocker_is_reported() -> TestResult {
-    let mut options = StackOptions::for_test("dry-run")
-        .without_sidecars()
-        .with_spec("plannedFailover", serde_json::json!({ "maxLagAtFence": "1s" }));
+    let mut options =
+        StackOptions::for_test("dry-run").with_spec("plannedFailover", serde_json::json!({ "maxLagAtFence": "1s" }));
     options.lab.performance_schema = true;
     let stack = Stack::up(options).await?;
     let (code, answer) = dry_run(&stack, "pdx").await?;

@@ -17,7 +17,7 @@ use crate::topology::{observed, pools};
 /// The plugin requests, follows and shows a run, and cancels a waiting one. spec: PF-CLI-01, PF-CLI-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_is_followed_or_cancelled() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("plugin").without_sidecars()).await?;
+    let stack = Stack::up(StackOptions::for_test("plugin")).await?;
     a_run_is_requested_followed_and_reported(&stack).await?;
     a_waiting_run_is_detached_or_cancelled(&stack).await?;
     stack.down().await?;

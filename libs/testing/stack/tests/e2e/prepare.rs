@@ -34,7 +34,6 @@ async fn provision_hardened_stack(keys: &Path) -> TestResult<Stack> {
     let own = json!({ "accountsSecret": "orders-accounts", "mysqlCASecret": "orders-mysql-ca" });
     let mut options = StackOptions::for_test("prepare")
         .with_async()
-        .with_manual_rejoin()
         .with_spec("credentials", own);
     options.lab.unprepared = true;
     for component in Component::ALL {

@@ -21,7 +21,7 @@ async fn apply(stack: &Stack, script: &str, expected_code: i32) -> TestResult<St
 /// A script's errors are reported without its text, and a script whose primary is killed completes on the next one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_fails_visibly_and_follows_a_failover() -> TestResult {
-    let stack = start(options("sql").with_manual_rejoin()).await?;
+    let stack = start(options("sql")).await?;
     let password = &stack.lab().credentials().knot.password;
     std::fs::write(stack.dir().join("password"), password)?;
     let account = format!("CREATE USER deployer IDENTIFIED BY '{password}'");

@@ -85,13 +85,7 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
 /// A dry run, a failover, a password rotation and a failback succeed with no NATS permission violation and no restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_and_failback_with_a_password_rotation() -> TestResult {
-    let stack = Stack::up(
-        StackOptions::for_test("own-users")
-            .with_nats_cluster()
-            .without_sidecars()
-            .with_own_users(),
-    )
-    .await?;
+    let stack = Stack::up(StackOptions::for_test("own-users").with_nats_cluster().with_own_users()).await?;
     let dry_run = format!("{DRY_RUN}=pdx:id=one");
     stack
         .kubectl(["annotate", "mysqlfailovergroup", "orders", &dry_run])

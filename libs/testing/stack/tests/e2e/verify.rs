@@ -94,7 +94,7 @@ fn quoted(table: &str) -> String {
 }
 
 async fn start_with_tables(hint: &str) -> TestResult<Stack> {
-    create_tables(start(options(hint).with_manual_rejoin()).await?).await
+    create_tables(start(options(hint)).await?).await
 }
 
 async fn create_tables(stack: Stack) -> TestResult<Stack> {
@@ -144,7 +144,7 @@ async fn write_unlogged(stack: &Stack, statement: &str) -> TestResult {
 /// After a session has set `sql_log_bin`, a planned failover waits until a full comparison succeeds or the data is accepted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_holds_planned_failovers() -> TestResult {
-    let mut options = options("verify-dump").with_async().with_manual_rejoin();
+    let mut options = options("verify-dump");
     options.lab.performance_schema = true;
     let stack = create_tables(start(options).await?).await?;
     let dump = "SET @@SESSION.SQL_LOG_BIN= 0";

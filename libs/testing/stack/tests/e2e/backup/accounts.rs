@@ -10,13 +10,7 @@ use crate::fleet::fixture::{IAD, ORD, PDX, TestResult, as_root, catch_up, option
 /// An account gets exactly the access that it has or had, even if partial revokes were enabled after the base backup.
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_revokes_are_merged() -> TestResult {
-    let stack = start(
-        options("revokes")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("revokes").with_backup(Storage::Directory)).await?;
     for site in [IAD, PDX, ORD] {
         as_root(&stack, site, &["SET PERSIST partial_revokes = ON"]).await?;
     }

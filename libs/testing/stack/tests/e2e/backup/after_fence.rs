@@ -66,10 +66,7 @@ async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
 
 /// Returns a fenced group with seven rows and no archiver, and the restore's ID.
 async fn lose_worker_after_fence(hint: &str) -> TestResult<(Stack, String)> {
-    let mut options = options(hint)
-        .with_async()
-        .with_manual_rejoin()
-        .with_backup(Storage::Directory);
+    let mut options = options(hint).with_backup(Storage::Directory);
     options.lab = options.lab.with_api("batch/v1");
     let stack = start(options).await?;
     stack.wait_until_archived().await?;

@@ -21,13 +21,7 @@ const UPDATE: &str = "UPDATE app.orders SET n = (n * 31 + id) % 1000003";
 /// primary's `server_id`. A target beyond the logs is refused instead of awaited.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replay_stops_exactly_at_its_target() -> TestResult {
-    let stack = start(
-        options("replay")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::S3),
-    )
-    .await?;
+    let stack = start(options("replay").with_backup(Storage::S3)).await?;
     insert(&stack, IAD, 5).await?;
     write_unusual_transactions(&stack).await?;
     let (earlier, time) = (Contents::of(&stack, IAD).await?, now().inner().to_string());

@@ -8,25 +8,13 @@ use crate::fleet::fixture::{IAD, ORD, PDX, TestResult, count_rows, insert, optio
 /// After `restore --from` copies a running group into a new one, each archive restores its own group's data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_running_group_has_its_own_archive() -> TestResult {
-    let source = start(
-        options("copy-source")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::S3),
-    )
-    .await?;
+    let source = start(options("copy-source").with_backup(Storage::S3)).await?;
     insert(&source, IAD, 5).await?;
     let mut archive = source.archive()?.clone();
     let command = format!("restore orders --confirm orders --from {}", archive.url);
     // One prefix begins with the other, which must not mix their objects.
     archive.url.push_str("-copy");
-    let copy = Box::pin(Stack::up(
-        options("copy")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Existing(archive)),
-    ))
-    .await?;
+    let copy = Box::pin(Stack::up(options("copy").with_backup(Storage::Existing(archive)))).await?;
     copy.wait_until_settled().await?;
     source.wait_until_archived().await?;
 

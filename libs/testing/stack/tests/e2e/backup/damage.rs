@@ -14,13 +14,7 @@ use crate::fleet::fixture::{IAD, TestResult, insert, options, wait_for_commit};
 /// A missing, truncated or altered object, a wrong key and a full disk are each named, and the group keeps its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_is_named_and_destroys_nothing() -> TestResult {
-    let stack = start(
-        options("damage")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("damage").with_backup(Storage::Directory)).await?;
     insert(&stack, IAD, 100).await?;
     stack.wait_until_archived().await?;
     let last = |kind| -> TestResult<_> { Ok(objects(&stack, kind)?.pop().ok_or("no object")?) };
@@ -102,10 +96,7 @@ async fn refuse_full_disk(stack: &Stack) -> TestResult {
 /// Without a retention period, the last verified backup and its logs stay until a later one is verified.
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_keeps_the_last_verified_backup() -> TestResult {
-    let options = options("retention")
-        .with_async()
-        .with_manual_rejoin()
-        .with_backup(Storage::Directory);
+    let options = options("retention").with_backup(Storage::Directory);
     let stack = start(options.with_setting(Component::Backup, "backup.retention-days", "0")).await?;
     let run = async |kind| stack.wait_for_success(&stack.request_operation(kind).await?).await;
     run(OperationKind::Verification).await?;
@@ -132,13 +123,7 @@ async fn retention_keeps_the_last_verified_backup() -> TestResult {
 /// A verification fails if only the first backup of the window is damaged.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_verification_covers_the_whole_window() -> TestResult {
-    let stack = start(
-        options("old-backup")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("old-backup").with_backup(Storage::Directory)).await?;
     let run = async |kind| stack.wait_for_operation(&stack.request_operation(kind).await?).await;
     let part = objects(&stack, "base")?.pop().ok_or("no backup")?;
     assert_eq!(run(OperationKind::Backup).await?.phase, OperationPhase::Succeeded);
@@ -155,13 +140,7 @@ async fn a_verification_covers_the_whole_window() -> TestResult {
 /// A segment or a backup that lacks a transaction which the archive attributes to it is refused, despite valid checksums.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_copy_must_have_the_expected_transactions() -> TestResult {
-    let stack = start(
-        options("wrong-set")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("wrong-set").with_backup(Storage::Directory)).await?;
     insert(&stack, IAD, 1).await?;
     stack.wait_until_archived().await?;
     stack.stop(Component::Backup).await?;

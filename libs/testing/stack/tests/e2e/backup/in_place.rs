@@ -88,14 +88,7 @@ pub(super) async fn assert_restored(stack: &Stack, sites: &[&str], rows: u64) ->
 /// another restore undoes it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
-    let stack = start(
-        options("restore")
-            .with_async()
-            .with_manual_rejoin()
-            .with_own_users()
-            .with_backup(Storage::S3),
-    )
-    .await?;
+    let stack = start(options("restore").with_own_users().with_backup(Storage::S3)).await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 5).await?;
     let objects = [
@@ -182,12 +175,7 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
 /// Under `SemiSync`, a restore that is killed at each step ends once, and the group then survives the loss of its primary.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
-    let stack = start(
-        options("restore-kills")
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("restore-kills").with_backup(Storage::Directory)).await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 5).await?;
     as_root(&stack, IAD, &[PADDING]).await?;
@@ -341,12 +329,7 @@ async fn wait_for_stuck_emergency(stack: &Stack) -> TestResult {
 /// A restore takes the claim from an emergency failover that finds only empty servers.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_has_lost_every_volume_is_restored() -> TestResult {
-    let stack = start(
-        options("restore-volumes")
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("restore-volumes").with_backup(Storage::Directory)).await?;
     insert(&stack, IAD, 5).await?;
     stack.wait_until_archived().await?;
     for site in [PDX, ORD, IAD] {
@@ -365,23 +348,11 @@ async fn a_group_that_has_lost_every_volume_is_restored() -> TestResult {
 /// A new group with its own passwords takes an archive over, but only when the former group has stopped writing it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_group_takes_over_an_abandoned_archive() -> TestResult {
-    let former = start(
-        options("restore-former")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let former = start(options("restore-former").with_backup(Storage::Directory)).await?;
     insert(&former, IAD, 5).await?;
     former.wait_until_archived().await?;
     let storage = Storage::Existing(former.archive()?.clone());
-    let stack = Box::pin(Stack::up(
-        options("restore-new")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(storage),
-    ))
-    .await?;
+    let stack = Box::pin(Stack::up(options("restore-new").with_backup(storage))).await?;
     stack.wait_until_settled().await?;
     assert_restore_fails(&stack, "restore with --from").await?;
     former.stop(Component::Backup).await?;

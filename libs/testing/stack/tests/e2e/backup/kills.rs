@@ -16,13 +16,7 @@ use crate::fleet::fixture::{
 /// lost or repeated.
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_are_killed_at_each_step() -> TestResult {
-    let stack = start(
-        options("backup-kills")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::S3),
-    )
-    .await?;
+    let stack = start(options("backup-kills").with_backup(Storage::S3)).await?;
     let verification = [
         "Planning",
         "Downloading",
@@ -68,7 +62,7 @@ async fn kill_at_each(stack: &Stack, kind: OperationKind, steps: &[&str]) -> Tes
 /// The archive catches up after the bucket was down during a failover, and after the archiver was killed during an upload.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_archive_outlasts_an_unreachable_bucket() -> TestResult {
-    let stack = start(options("no-bucket").with_manual_rejoin().with_backup(Storage::S3)).await?;
+    let stack = start(options("no-bucket").with_backup(Storage::S3)).await?;
     stack.lab().pause(&ProcessName::S3).await?;
     insert(&stack, IAD, 5).await?;
     eventually("a reported lag", SCENARIO_TIMEOUT, async || {
@@ -99,13 +93,7 @@ async fn the_archive_outlasts_an_unreachable_bucket() -> TestResult {
 /// A site is promoted and demoted while a backup clones it, and the backup can be cancelled.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_failover_waits_for_a_backup() -> TestResult {
-    let stack = start(
-        options("busy-donor")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("busy-donor").with_backup(Storage::Directory)).await?;
     commit(&stack, IAD, PADDING).await?;
     run(&stack, &format!("pause orders {ORD}")).await?;
     stack.configure_archiver("backup.mysqld-options", r#"["--loose-clone-max-data-bandwidth=1"]"#);

@@ -17,13 +17,7 @@ async fn back_up(stack: &Stack) -> TestResult<Operation> {
 /// Tables that a clone would empty are refused by name, and a donor with a damaged page is replaced by another site.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_complete_copy_counts() -> TestResult {
-    let stack = start(
-        options("bad-copy")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("bad-copy").with_backup(Storage::Directory)).await?;
     as_root(
         &stack,
         IAD,
@@ -100,13 +94,7 @@ async fn skip_unlogged_account(stack: &Stack) -> TestResult {
 /// The window never includes a statement that cannot be replayed. A backup follows an import, and refuses encryption by name.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreplayable_statement_is_a_gap() -> TestResult {
-    let stack = start(
-        options("import")
-            .with_async()
-            .with_manual_rejoin()
-            .with_backup(Storage::Directory),
-    )
-    .await?;
+    let stack = start(options("import").with_backup(Storage::Directory)).await?;
     insert(&stack, IAD, 5).await?;
     as_root(
         &stack,

@@ -27,10 +27,7 @@ async fn refusal(stack: &Stack) -> TestResult<String> {
 
 /// Starts a group in which these sites have their data on the volume, which is declared as far larger than it is.
 async fn start_on(volume: &Volume, hint: &str, sites: &[&str]) -> TestResult<Stack> {
-    let options = options(hint)
-        .with_async()
-        .with_manual_rejoin()
-        .with_backup(Storage::Directory);
+    let options = options(hint).with_backup(Storage::Directory);
     let options = options.with_setting(Component::Backup, "backup.site-volume-bytes", "1099511627776");
     let stack = Box::pin(Stack::provision(options)).await?;
     for site in sites {
@@ -130,12 +127,8 @@ async fn the_space_is_checked_again_with_the_claim() -> TestResult {
 /// Without a sidecar's report, a restore needs a declared size that is large enough.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unmeasured_volume_needs_a_declared_size() -> TestResult {
-    let undeclared = options("unknown-volume").with_async().with_manual_rejoin();
-    let small = options("small-volume").with_async().with_manual_rejoin().with_setting(
-        Component::Backup,
-        "backup.site-volume-bytes",
-        "314572800",
-    );
+    let undeclared = options("unknown-volume");
+    let small = options("small-volume").with_setting(Component::Backup, "backup.site-volume-bytes", "314572800");
     for (options, reason) in [
         (undeclared, "the free space of \"ord\" is unknown"),
         (small, "backup.site-volume-bytes is 300 MiB"),

@@ -23,12 +23,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn up(hint: &str, engine: CacheImplementation, policy: &str) -> TestResult<Stack> {
     println!("cache engine: {engine:?}");
     let planned = json!({ "onSyncTimeout": policy });
-    Ok(Stack::up(
-        StackOptions::for_test(hint)
-            .without_sidecars()
-            .with_cache(engine, planned),
-    )
-    .await?)
+    Ok(Stack::up(StackOptions::for_test(hint).with_cache(engine, planned)).await?)
 }
 
 async fn fail_over_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {

@@ -22,10 +22,7 @@ const CACHE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// spec: PF-TOP-01, PF-TOP-08
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cache_follows_the_new_primary() -> TestResult {
-    let options = StackOptions::for_test("killed-cache")
-        .with_async()
-        .with_manual_rejoin()
-        .with_cooldown();
+    let options = StackOptions::for_test("killed-cache").with_cooldown();
     let mut fixture = Fixture::start(options.with_cache(CacheImplementation::any_dragonfly(), json!({}))).await?;
     assert_eq!(fixture.stack.cache_target(), cache_of(&fixture.stack, FIRST));
     let new = cache_of(&fixture.stack, SECOND);

@@ -34,11 +34,7 @@ const GUARD_FENCE_TIMEOUT: Duration = Duration::from_secs(12);
 
 fn options(hint: &str) -> TestResult<StackOptions> {
     install(&[Part::Faketime], &SilentProgress)?;
-    Ok(StackOptions::for_test(hint)
-        .with_async()
-        .with_manual_rejoin()
-        .with_cooldown()
-        .with_clocks())
+    Ok(StackOptions::for_test(hint).with_async().with_cooldown().with_clocks())
 }
 
 /// Stepping the clock of the primary's sidecar an hour forward and back causes no promotion or write outage, and the

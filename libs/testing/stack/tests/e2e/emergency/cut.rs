@@ -20,14 +20,7 @@ const MAX_OUTAGE: Duration = Duration::from_secs(15);
 /// spec: PF-TOP-01, X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B36, B40, B43, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_primary_fences_itself() -> TestResult {
-    let mut fixture = Fixture::start(
-        StackOptions::for_test("cut")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown()
-            .with_lines(),
-    )
-    .await?;
+    let mut fixture = Fixture::start(StackOptions::for_test("cut").with_async().with_cooldown().with_lines()).await?;
     fixture.stack.site_links()?.cut(&SiteLink::ALL);
     let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryUnreachable, "{run:#?}");
@@ -54,7 +47,6 @@ async fn a_partitioned_primary_fences_itself() -> TestResult {
 async fn a_standby_knows_the_last_renewal() -> TestResult {
     let options = StackOptions::for_test("cut-leader")
         .with_async()
-        .with_manual_rejoin()
         .with_cooldown()
         .with_lines();
     let mut fixture = Fixture::start(options.with_replica(Component::TopologyManager)).await?;
@@ -90,14 +82,7 @@ async fn a_primary_is_replaced_when_replies_are_dropped() -> TestResult {
 }
 
 async fn run_one_way_partition(hint: &str, direction: Direction) -> TestResult {
-    let mut fixture = Fixture::start(
-        StackOptions::for_test(hint)
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown()
-            .with_lines(),
-    )
-    .await?;
+    let mut fixture = Fixture::start(StackOptions::for_test(hint).with_async().with_cooldown().with_lines()).await?;
     fixture.stack.site_links()?.cut_one_way(&SiteLink::ALL, direction);
     let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));

@@ -30,13 +30,7 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// spec: PF-TOP-01, PF-OBS-03, X-LEASE-01, SB-01. report: B40, B68, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_primary_is_replaced() -> TestResult {
-    let mut fixture = Fixture::start(
-        StackOptions::for_test("killed")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let mut fixture = Fixture::start(StackOptions::for_test("killed").with_async().with_cooldown()).await?;
     fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
     let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryGone, "{run:#?}");
@@ -67,13 +61,7 @@ async fn a_killed_primary_is_replaced() -> TestResult {
 /// spec: PF-TOP-01. report: B40
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_that_only_the_dr_site_has_survive() -> TestResult {
-    let mut fixture = Fixture::start(
-        StackOptions::for_test("killed-behind")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let mut fixture = Fixture::start(StackOptions::for_test("killed-behind").with_async().with_cooldown()).await?;
     // The topology manager would restart the receiver thread.
     let manager = fixture.stack.wait_for_leader(Component::TopologyManager).await?;
     fixture.stack.pause_replica(manager)?;

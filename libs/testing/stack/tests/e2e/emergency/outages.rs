@@ -24,13 +24,7 @@ const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 /// spec: X-LEASE-02, SB-01. report: B43, B45
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_continue_without_the_api_server() -> TestResult {
-    let fixture = Fixture::start(
-        StackOptions::for_test("no-api-server")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let fixture = Fixture::start(StackOptions::for_test("no-api-server").with_async().with_cooldown()).await?;
     fixture.stack.lab().kill(&ProcessName::KubeApiserver).await?;
     tokio::time::sleep(OUTAGE_DURATION).await;
     fixture.stack.lab().start(&ProcessName::KubeApiserver).await?;
@@ -53,14 +47,7 @@ async fn writes_continue_without_the_api_server() -> TestResult {
 /// spec: PF-TOP-01, SB-01. report: B53, B54
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_reports_that_it_waits_for_the_bus() -> TestResult {
-    let mut fixture = Fixture::start(
-        StackOptions::for_test("no-bus")
-            .with_nats_cluster()
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let mut fixture = Fixture::start(StackOptions::for_test("no-bus").with_nats_cluster().with_cooldown()).await?;
     let stopped = Instant::now();
     for number in NATS_SERVERS {
         fixture.stack.lab().kill(&ProcessName::Nats(number)).await?;

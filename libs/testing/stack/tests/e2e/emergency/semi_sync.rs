@@ -25,7 +25,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(40);
 const MAX_PLANNED_OUTAGE: Duration = Duration::from_secs(2);
 
 fn options(hint: &str) -> StackOptions {
-    StackOptions::for_test(hint).with_manual_rejoin().with_cooldown()
+    StackOptions::for_test(hint).with_cooldown()
 }
 
 /// Asserts that every acknowledged write exists under its own id and that no two servers acknowledged at once.

@@ -20,13 +20,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// An absent sidecar, on the primary or on the candidate, never results in a second writer.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_absent_sidecar_causes_no_second_writer() -> TestResult {
-    let stack = Stack::up(
-        StackOptions::for_test("no-sidecar")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let stack = Stack::up(StackOptions::for_test("no-sidecar").with_async().with_cooldown()).await?;
     let stack = Box::pin(a_paused_sidecar_loses_no_write(stack)).await?;
     let stack = Box::pin(a_candidate_without_its_sidecar_is_waited_for(stack)).await?;
     Ok(stack.down().await?)

@@ -16,7 +16,7 @@ use crate::support::{set_delay, writable_sites};
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 
 fn semi_sync_options(hint: &str) -> StackOptions {
-    options(hint).with_manual_rejoin().with_network()
+    options(hint).with_network()
 }
 
 /// Writes 20 rows that only the DisasterRecovery site receives and acknowledges, then kills the primary.
@@ -226,7 +226,7 @@ async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
 /// A candidate that no replica could log in to is not promoted, and the conditions stay current during the wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
-    let stack = start(options("locked-account").with_manual_rejoin()).await?;
+    let stack = start(options("locked-account")).await?;
     let user = replica_status(&stack, PDX, "Source_User").await?;
     as_root(&stack, IAD, &[&format!("ALTER USER '{user}'@'%' ACCOUNT LOCK")]).await?;
     catch_up(&stack, PDX, IAD).await?;
@@ -253,7 +253,7 @@ async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
 /// A site that has skipped rows under a filter is not promoted, although the filter and the group's status are gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn skipped_rows_are_remembered_without_the_status() -> TestResult {
-    let stack = start(options("kept-problems").with_manual_rejoin()).await?;
+    let stack = start(options("kept-problems")).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (app)").await?;
     wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     insert(&stack, IAD, 1).await?;

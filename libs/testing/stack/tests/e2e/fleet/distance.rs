@@ -29,7 +29,7 @@ async fn sidecar_session(stack: &Stack) -> TestResult<u64> {
 /// keeps reconnecting.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_drain_time_does_not_grow_with_the_sessions() -> TestResult {
-    let stack = start(options("far-drain").with_async().with_manual_rejoin().with_network()).await?;
+    let stack = start(options("far-drain").with_async().with_network()).await?;
     let mut idle = Vec::new();
     for _ in 0..IDLE_SESSIONS {
         idle.push(application(&stack, IAD).await?);
@@ -69,7 +69,7 @@ async fn the_drain_time_does_not_grow_with_the_sessions() -> TestResult {
 /// the other candidate is down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_primary_returns() -> TestResult {
-    let stack = start(options("far-return").with_async().with_manual_rejoin().with_network()).await?;
+    let stack = start(options("far-return").with_async().with_network()).await?;
     let _far = stack.network()?.delay_sites(Duration::from_millis(150));
     for site in [PDX, IAD] {
         stack.lab().kill(&mysqld(site)).await?;
@@ -81,13 +81,7 @@ async fn a_distant_primary_returns() -> TestResult {
 /// An idle session that the controllers may not kill does not hold up the next planned failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_protected_session_does_not_delay_the_next_failover() -> TestResult {
-    let stack = start(
-        options("idle-root")
-            .with_async()
-            .with_manual_rejoin()
-            .with_spec("connectionDrainTimeout", "10m".into()),
-    )
-    .await?;
+    let stack = start(options("idle-root").with_spec("connectionDrainTimeout", "10m".into())).await?;
     let mut root = stack.lab().mysql(IAD).await?;
     fail_over_to(&stack, PDX).await?;
     wait_for_site(&stack, IAD, "replicating", |status| status.replicating).await?;
@@ -110,16 +104,11 @@ const WRITE_METHODS: [&str; 3] = ["PUT", "PATCH", "POST"];
 /// with a writer when they become that slow after admission.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_failover_copes_with_a_slow_api_server() -> TestResult {
-    let stack = start(
-        options("slow-api")
-            .with_async()
-            .with_manual_rejoin()
-            .with_api_faults()
-            .with_gates(),
-    )
-    .await?;
+    let stack = start(options("slow-api").with_api_faults().with_gates()).await?;
     let slow = slow_down(&stack, &WRITE_METHODS, Duration::from_millis(600))?;
-    fail_over_to(&stack, PDX).await?;
+    let ended = wait_for_run(&stack, &stack.request_failover(PDX).await?, SLOW_RUN_TIMEOUT).await?;
+    assert_eq!(outcome_and_reason(&ended), Some((Outcome::Succeeded, None)));
+    wait_for_commit(&stack, PDX).await?;
     drop(slow);
     stack.wait_until_settled().await?;
 
@@ -159,8 +148,6 @@ async fn a_planned_failover_copes_with_a_slow_api_server() -> TestResult {
 async fn an_emergency_failover_copes_with_a_slow_api_server() -> TestResult {
     let stack = start(
         bloodraven_stack::StackOptions::for_test("slow-emergency")
-            .with_async()
-            .with_manual_rejoin()
             .with_cooldown()
             .with_api_faults(),
     )

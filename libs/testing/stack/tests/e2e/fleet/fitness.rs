@@ -29,7 +29,7 @@ async fn reclone(stack: &Stack, site: &str) -> TestResult {
 /// removed and the topology manager restarts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filtered_target_is_refused_until_it_is_recloned() -> TestResult {
-    let stack = start(options("filter").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("filter").with_async()).await?;
     reconfigure(&stack, PDX, FILTER).await?;
     insert(&stack, IAD, 50).await?;
     catch_up(&stack, PDX, IAD).await?;
@@ -53,7 +53,7 @@ async fn a_filtered_target_is_refused_until_it_is_recloned() -> TestResult {
 /// An emergency failover promotes a filtered candidate only when an administrator accepts the loss.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emergency_failover_does_not_promote_a_filtered_site_automatically() -> TestResult {
-    let stack = start(options("filter-emergency").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("filter-emergency").with_async()).await?;
     reconfigure(&stack, PDX, FILTER).await?;
     insert(&stack, IAD, 10).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
@@ -71,7 +71,7 @@ async fn an_emergency_failover_does_not_promote_a_filtered_site_automatically() 
 /// enough if nothing was written meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_that_lose_changes_are_refused_by_name() -> TestResult {
-    let stack = Box::pin(Stack::up(options("settings").with_async().with_manual_rejoin())).await?;
+    let stack = Box::pin(Stack::up(options("settings").with_async())).await?;
     let cases = [
         (
             PDX,
@@ -137,7 +137,7 @@ async fn settings_that_lose_changes_are_refused_by_name() -> TestResult {
 /// A filtered ReadOnly site does not stop a failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filtered_reader_does_not_block_a_failover() -> TestResult {
-    let stack = start(options("filtered-reader").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("filtered-reader").with_async()).await?;
     let patch = r#"[{"op":"replace","path":"/spec/sites/2/role","value":"ReadOnly"}]"#;
     stack
         .kubectl([
@@ -195,7 +195,7 @@ async fn a_reset_primary_is_remembered_until_its_replicas_are_recloned() -> Test
 /// dies.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promoted_site_has_a_running_guard() -> TestResult {
-    let stack = start(options("guard").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("guard")).await?;
     as_root(&stack, PDX, &["SET GLOBAL event_scheduler = OFF"]).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_promotion(&stack, PDX).await?;
@@ -211,7 +211,7 @@ async fn a_promoted_site_has_a_running_guard() -> TestResult {
 /// A primary whose guard has stopped is Degraded.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_without_a_guard_is_degraded() -> TestResult {
-    let stack = start(options("unguarded").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("unguarded")).await?;
     as_root(
         &stack,
         IAD,
@@ -229,7 +229,7 @@ async fn a_primary_without_a_guard_is_degraded() -> TestResult {
 /// fence.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replication_password_that_replicas_cannot_use_is_refused() -> TestResult {
-    let stack = start(options("password").with_manual_rejoin().with_own_users()).await?;
+    let stack = start(options("password").with_own_users()).await?;
     let (user, password) = (&stack.lab().credentials().replication.user, "x".repeat(48));
     as_root(
         &stack,
@@ -257,14 +257,7 @@ async fn a_replication_password_that_replicas_cannot_use_is_refused() -> TestRes
 /// Under `Async`, a target that refuses to fetch from another site is promoted, and the loss is reported.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_fetch_does_not_stall_an_emergency_failover() -> TestResult {
-    let stack = start(
-        options("refused-fetch")
-            .with_async()
-            .with_manual_rejoin()
-            .with_own_users()
-            .with_network(),
-    )
-    .await?;
+    let stack = start(options("refused-fetch").with_async().with_own_users().with_network()).await?;
     stack.replace_password(PasswordFile::Replication, &"x".repeat(48))?;
     stack.restart(Component::LagWatcher).await?;
     let behind = stack.network()?.delay_replica(PDX, FOREVER);
@@ -284,7 +277,7 @@ async fn a_refused_fetch_does_not_stall_an_emergency_failover() -> TestResult {
 /// former primary will lack are a warning.
 #[tokio::test(flavor = "multi_thread")]
 async fn channels_that_a_failover_cannot_move_are_reported() -> TestResult {
-    let stack = start(options("channels").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("channels").with_async()).await?;
     for (site, name) in [(IAD, "migration"), (ORD, "feed")] {
         let add =
             format!("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1 FOR CHANNEL '{name}'");
@@ -315,7 +308,7 @@ async fn channels_that_a_failover_cannot_move_are_reported() -> TestResult {
 /// A target with an errant transaction that changes data is refused before the fence.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_with_errant_data_is_refused_before_the_fence() -> TestResult {
-    let stack = start(options("errant").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("errant")).await?;
     let mut root = stack.lab().mysql(PDX).await?;
     let write =
         "SET GLOBAL super_read_only = OFF; INSERT INTO app.orders (id) VALUES (1000); SET GLOBAL super_read_only = ON";
@@ -335,7 +328,7 @@ async fn a_target_with_errant_data_is_refused_before_the_fence() -> TestResult {
 /// nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_harmful_statements_on_the_primary_are_reported() -> TestResult {
-    let stack = start(options("read-only-transactions").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("read-only-transactions")).await?;
     as_root(
         &stack,
         IAD,
@@ -351,7 +344,7 @@ async fn only_harmful_statements_on_the_primary_are_reported() -> TestResult {
 /// A replica configured to skip the primary's next transactions stays unfit after the primary has passed them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_skips_future_transactions_is_refused() -> TestResult {
-    let stack = start(options("skipped-ahead").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("skipped-ahead").with_async()).await?;
     let mut root = stack.lab().mysql(IAD).await?;
     let uuid: String = root.query_first("SELECT @@server_uuid").await?.ok_or("no row")?;
     let skip = format!("SET GLOBAL gtid_purged = '+{uuid}:10-19'");

@@ -17,7 +17,7 @@ use crate::support::wait_for_write;
 const GRACE_PERIOD: Duration = Duration::from_secs(120);
 
 fn three_candidates(hint: &str) -> StackOptions {
-    let mut options = StackOptions::for_test(hint).with_manual_rejoin().with_cooldown();
+    let mut options = StackOptions::for_test(hint).with_cooldown();
     // Shows the locks of idle sessions, and is MySQL's default.
     options.lab.performance_schema = true;
     for site in &mut options.lab.sites {
@@ -116,13 +116,7 @@ async fn two_servers_and_caches_can_terminate_together() -> TestResult {
 /// In a node shutdown no pod is deleted. The hook's file still moves the primary, but a replica's does not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
-    let stack = start(
-        StackOptions::for_test("handover-shutdown")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let stack = start(StackOptions::for_test("handover-shutdown").with_cooldown()).await?;
     let run_hook = async |site| {
         let file = stack.lab().site(site)?.socket.with_file_name("prestop");
         std::fs::write(&file, "")?;
@@ -143,13 +137,7 @@ async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
 /// When the nodes of both candidates shut down, the primary stays where it is instead of moving back and forth.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_candidate_does_not_take_over() -> TestResult {
-    let stack = start(
-        StackOptions::for_test("handover-both")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown(),
-    )
-    .await?;
+    let stack = start(StackOptions::for_test("handover-both").with_cooldown()).await?;
     for site in [PDX, IAD] {
         std::fs::write(stack.lab().site(site)?.socket.with_file_name("prestop"), "")?;
     }

@@ -14,7 +14,7 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
     let Some(volume) = Volume::mount(4)? else {
         return Ok(());
     };
-    let stack = Box::pin(Stack::provision(options("disk-full").with_async().with_manual_rejoin())).await?;
+    let stack = Box::pin(Stack::provision(options("disk-full").with_async())).await?;
     let configuration = &stack.lab().site(IAD)?.config_file;
     stack.lab().stop(&mysqld(IAD)).await?;
     std::fs::write(
@@ -46,7 +46,7 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
 /// A planned failover reaches a target whose applier is always in the middle of a commit, as on a slow disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_continuously_committing_target_is_promoted() -> TestResult {
-    let stack = start(options("slow-commits").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("slow-commits").with_async()).await?;
     let slow_commits = [
         "SET GLOBAL sync_binlog = 1",
         "SET GLOBAL binlog_group_commit_sync_delay = 100000",
@@ -81,7 +81,7 @@ async fn a_continuously_committing_target_is_promoted() -> TestResult {
 /// failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_the_replicas_have_is_released() -> TestResult {
-    let stack = start(options("missed-ack").with_manual_rejoin()).await?;
+    let stack = start(options("missed-ack")).await?;
     stack.stop(Component::TopologyManager).await?;
     for site in [PDX, ORD] {
         reconfigure(&stack, site, "SET GLOBAL rpl_semi_sync_replica_enabled = OFF").await?;
@@ -125,7 +125,7 @@ async fn lose_unreplicated_rows(stack: &Stack) -> TestResult {
 /// A replica that receives nothing shows a lag, and the emergency failover reports the transactions that it loses.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emergency_reports_what_is_known_to_be_lost() -> TestResult {
-    let stack = start(options("known-loss").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("known-loss").with_async()).await?;
     lose_unreplicated_rows(&stack).await?;
 
     let emergency = wait_for_promotion(&stack, PDX).await?;
@@ -145,7 +145,6 @@ async fn an_emergency_waits_when_the_loss_exceeds_the_limit() -> TestResult {
     let stack = start(
         options("loss-limit")
             .with_async()
-            .with_manual_rejoin()
             .with_spec("replication", json!({ "maxDataLossSeconds": 1 })),
     )
     .await?;

@@ -66,19 +66,19 @@ async fn assert_candidates_rejoin(stack: &Stack, needs_sidecars: bool) -> TestRe
 /// Under `SemiSync` and with both hosts gone, the command also switches to `Async` and replaces the lost sidecar's consent.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_hosts() -> TestResult {
-    promote_last_site(options("last-hosts").with_manual_rejoin(), true).await
+    promote_last_site(options("last-hosts"), true).await
 }
 
 /// Under `Async` and with the sidecars still running, the same command works.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_servers() -> TestResult {
-    promote_last_site(options("last-servers").with_async().with_manual_rejoin(), false).await
+    promote_last_site(options("last-servers").with_async(), false).await
 }
 
 /// Candidates that return empty do not count as acknowledgers, so the last site can commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_volumes() -> TestResult {
-    let stack = start(options("last-volumes").with_manual_rejoin()).await?;
+    let stack = start(options("last-volumes")).await?;
     as_root(
         &stack,
         ORD,

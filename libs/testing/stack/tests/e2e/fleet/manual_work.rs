@@ -21,7 +21,6 @@ async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
     let stack = start(
         options("until")
             .with_async()
-            .with_manual_rejoin()
             .with_spec("replication", json!({ "maxLagSeconds": 1 })),
     )
     .await?;
@@ -69,7 +68,7 @@ async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
 /// replicates again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_site_is_left_alone() -> TestResult {
-    let stack = start(options("pause").with_manual_rejoin()).await?;
+    let stack = start(options("pause")).await?;
     assert_eq!(
         plugin(&stack, &["pause", "orders", IAD]).await?.0,
         Some(1),
@@ -118,7 +117,7 @@ async fn a_paused_site_is_left_alone() -> TestResult {
 /// work.
 #[tokio::test(flavor = "multi_thread")]
 async fn pausing_a_dead_site_lets_the_group_fail_over() -> TestResult {
-    let stack = start(options("dead-site").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("dead-site").with_async()).await?;
     stack.lab().kill(&mysqld(ORD)).await?;
     wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
@@ -136,7 +135,7 @@ async fn pausing_a_dead_site_lets_the_group_fail_over() -> TestResult {
 /// `accept-data` clears a remembered problem without a reclone.
 #[tokio::test(flavor = "multi_thread")]
 async fn accepted_data_needs_no_reclone() -> TestResult {
-    let stack = start(options("accept").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("accept").with_async()).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (scratch)").await?;
     wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     assert_eq!(
@@ -156,7 +155,7 @@ async fn accepted_data_needs_no_reclone() -> TestResult {
 /// A target that an administrator makes writable during an emergency failover keeps no channel to the former primary.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_made_writable_by_hand_is_detached() -> TestResult {
-    let stack = start(options("by-hand").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("by-hand").with_async()).await?;
     let wait_for_phase = async |phase: EmergencyPhase| {
         let is_reached = |group: &Group| group.status.emergency.as_ref().is_some_and(|run| run.phase == phase);
         stack.wait_until(phase.as_str(), SCENARIO_TIMEOUT, is_reached).await

@@ -34,7 +34,7 @@ async fn wait_until_lossless(stack: &Stack) -> TestResult<Condition> {
 /// controllers have only their shipped NATS permissions.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_controllers() -> TestResult {
-    let stack = start(options("ready-controllers").with_manual_rejoin().with_own_users()).await?;
+    let stack = start(options("ready-controllers").with_own_users()).await?;
     for controller in [Component::Promoter, Component::StatusWriter, Component::TopologyManager] {
         wait_until_lossless(&stack).await?;
         stack.kill(controller).await?;
@@ -63,7 +63,7 @@ async fn readiness_follows_the_controllers() -> TestResult {
 /// and its promise holds.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_sites() -> TestResult {
-    let stack = start(options("ready-sites").with_manual_rejoin()).await?;
+    let stack = start(options("ready-sites")).await?;
     let steady = wait_until_lossless(&stack).await?;
     assert_holds_for("the same condition", Duration::from_secs(5), async || {
         insert(&stack, IAD, 50).await?;
@@ -112,7 +112,7 @@ async fn readiness_follows_the_sites() -> TestResult {
 /// primary dies anyway, the history counts the outage until the first commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_accounts() -> TestResult {
-    let stack = start(options("ready-accounts").with_manual_rejoin()).await?;
+    let stack = start(options("ready-accounts")).await?;
     let user = replica_status(&stack, PDX, "Source_User").await?;
     let change = async |statements: &[&str], evidence: &str| {
         as_root(&stack, IAD, statements).await?;
@@ -170,7 +170,7 @@ async fn readiness_follows_the_accounts() -> TestResult {
 /// A primary that refuses new connections is not reported as healthy, although the probes still reach it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_at_its_connection_limit_is_reported() -> TestResult {
-    let stack = start(options("ready-full").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("ready-full")).await?;
     let mut root = stack.lab().mysql(IAD).await?;
     let _session = application(&stack, IAD).await?;
     root.query_drop("SET GLOBAL max_connections = 2").await?;

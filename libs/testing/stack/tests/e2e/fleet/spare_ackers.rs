@@ -10,7 +10,7 @@ use crate::support::{
 };
 
 async fn start_with_ledger(hint: &str) -> TestResult<(Stack, RunningLedger)> {
-    let stack = start(options(hint).with_manual_rejoin().with_gates()).await?;
+    let stack = start(options(hint).with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     wait_for_write(&ledger).await?;
     Ok((stack, ledger))
@@ -103,7 +103,7 @@ async fn the_spare_returns_under_a_claim() -> TestResult {
 /// loss of the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_spare_returns_after_a_write_was_forced_on_the_target() -> TestResult {
-    let stack = start(options("spare-forced").with_manual_rejoin().with_gates()).await?;
+    let stack = start(options("spare-forced").with_gates()).await?;
     let (asked, fence) = hold_with_moved_spare(&stack).await?;
     let write =
         "SET GLOBAL super_read_only = OFF; INSERT INTO app.orders (id) VALUES (1000); SET GLOBAL super_read_only = ON";
@@ -143,7 +143,7 @@ const EARLY_ROWS: u64 = 20;
 /// Makes the target writable, commits rows that the spare acknowledges, and kills the target before the promoter has seen
 /// any of that. The promoter stays down.
 async fn kill_target_after_writes(hint: &str) -> TestResult<(Stack, FailoverRequest)> {
-    let stack = start(options(hint).with_manual_rejoin().with_gates()).await?;
+    let stack = start(options(hint).with_gates()).await?;
     let (asked, fence) = hold_with_moved_spare(&stack).await?;
     let mut promotion = stack.gate(PDX)?.hold_next("super_read_only = OFF", HoldPoint::After);
     drop(fence);

@@ -11,7 +11,7 @@ use crate::fleet::fixture::*;
 /// A dump that holds table locks on the target is killed after the grace period, and named.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_that_blocks_the_target_is_killed() -> TestResult {
-    let mut options = options("dump").with_async().with_manual_rejoin();
+    let mut options = options("dump");
     options.lab.performance_schema = true;
     let stack = start(options).await?;
     let (mut dump, mut reader) = (application(&stack, PDX).await?, application(&stack, PDX).await?);
@@ -32,7 +32,7 @@ async fn a_dump_that_blocks_the_target_is_killed() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_that_blocks_the_new_primary_is_killed() -> TestResult {
     for performance_schema in [true, false] {
-        let mut options = options("idle-dump").with_async().with_manual_rejoin();
+        let mut options = options("idle-dump").with_async();
         options.lab.performance_schema = performance_schema;
         let stack = start(options).await?;
         insert(&stack, IAD, 20).await?;
@@ -51,7 +51,7 @@ async fn a_dump_that_blocks_the_new_primary_is_killed() -> TestResult {
 /// An application that connects while the target is made writable keeps its table locks when an earlier dump is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_of_the_new_primary_is_not_killed() -> TestResult {
-    let stack = start(options("late-lock").with_async().with_manual_rejoin().with_gates()).await?;
+    let stack = start(options("late-lock").with_gates()).await?;
     catch_up(&stack, PDX, IAD).await?;
     let mut dump = application(&stack, PDX).await?;
     dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
@@ -83,7 +83,7 @@ async fn an_application_of_the_new_primary_is_not_killed() -> TestResult {
 /// On servers that lack the controllers' role, a dump of root is reported with the `KILL` statement to run.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_protected_dump_is_reported() -> TestResult {
-    let stack = start(options("root-dump").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("root-dump")).await?;
     as_root(&stack, IAD, &["DROP ROLE bloodraven_kill"]).await?;
     catch_up(&stack, PDX, IAD).await?;
     let mut dump = stack.lab().mysql(PDX).await?;
@@ -103,7 +103,7 @@ async fn a_protected_dump_is_reported() -> TestResult {
 /// A primary that returns with all its data is made writable again while the target still has minutes of backlog.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_returns_is_preferred_to_a_slow_target() -> TestResult {
-    let stack = start(options("slow-target").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("slow-target").with_async()).await?;
     insert(&stack, IAD, 1).await?;
     as_root(&stack, PDX, &["SET GLOBAL binlog_group_commit_sync_delay = 1000000"]).await?;
     as_root(&stack, IAD, &["UPDATE app.orders SET n = n + 1"; 180]).await?;
@@ -127,7 +127,7 @@ async fn a_primary_that_returns_is_preferred_to_a_slow_target() -> TestResult {
 /// Errant transactions from `FLUSH` neither block a failover nor need a reclone, even if the primary is lost first.
 #[tokio::test(flavor = "multi_thread")]
 async fn errant_transactions_without_data_are_reconciled() -> TestResult {
-    let stack = start(options("flush").with_manual_rejoin()).await?;
+    let stack = start(options("flush")).await?;
     stack.stop(Component::TopologyManager).await?;
     for site in [IAD, PDX, ORD] {
         as_root(&stack, site, &["FLUSH SLOW LOGS", "USE app", "FLUSH STATUS"]).await?;
@@ -149,7 +149,7 @@ async fn errant_transactions_without_data_are_reconciled() -> TestResult {
 /// Without a write Lease an emergency failover waits for an administrator, and proceeds safely after `choose`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_lease_is_recoverable() -> TestResult {
-    let stack = start(options("no-lease").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("no-lease")).await?;
     stack.kill_sidecar(IAD).await?;
     stack.kubectl(["delete", "lease", "mysql-orders-writer"]).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
@@ -169,7 +169,7 @@ async fn a_deleted_lease_is_recoverable() -> TestResult {
 /// `choose` also recovers a group that has no Lease, a read-only primary and an unreachable reader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_lease_with_a_dead_reader_is_recoverable() -> TestResult {
-    let stack = start(options("dead-reader").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("dead-reader").with_async()).await?;
     let patch = r#"[{"op":"replace","path":"/spec/sites/2/role","value":"ReadOnly"}]"#;
     stack
         .kubectl([
@@ -205,7 +205,7 @@ async fn a_missing_lease_with_a_dead_reader_is_recoverable() -> TestResult {
 /// DisasterRecovery site has.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
-    let stack = start(options("new-manager").with_async().with_manual_rejoin().with_network()).await?;
+    let stack = start(options("new-manager").with_async().with_network()).await?;
     stack.stop(Component::TopologyManager).await?;
     let behind = stack.network()?.delay_replica(PDX, FOREVER);
     insert(&stack, IAD, 20).await?;
@@ -225,7 +225,7 @@ async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
 /// over, and the data loss is reported.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_cannot_keep_the_lease_is_not_reasserted_forever() -> TestResult {
-    let stack = start(options("no-lease-news").with_async().with_manual_rejoin().with_lines()).await?;
+    let stack = start(options("no-lease-news").with_async().with_lines()).await?;
     stack.stop(Component::TopologyManager).await?;
     for site in [PDX, ORD] {
         as_root(&stack, site, &["STOP REPLICA IO_THREAD"]).await?;

@@ -248,9 +248,7 @@ async fn the_failsafe_needs_every_candidate() {
 /// A planned failover moves the lease, and waits if the target could not hold it.
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_runs_move_the_lease() {
-    let options = StackOptions::for_test("lease-planned")
-        .with_async()
-        .with_manual_rejoin();
+    let options = StackOptions::for_test("lease-planned").with_async();
     let stack = Stack::up(options).await.unwrap();
     the_lease_follows_the_primary_role(&stack).await;
     a_target_without_its_sidecar_is_not_ready(&stack).await;

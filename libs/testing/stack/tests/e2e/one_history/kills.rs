@@ -47,7 +47,7 @@ async fn wait_for_state(stack: &Stack, site: &str, state: &str) -> TestResult {
 /// target's other readers continue. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_global_read_lock_does_not_outlast_an_emergency_failover() -> TestResult {
-    let stack = start(with_performance_schema(options("ftwrl").with_manual_rejoin(), true)).await?;
+    let stack = start(with_performance_schema(options("ftwrl"), true)).await?;
     let mut backup = lock_as_root(&stack, PDX, GLOBAL_READ_LOCK).await?;
     let mut other_backup = lock_as_root(&stack, ORD, GLOBAL_READ_LOCK).await?;
     let mut reader = application(&stack, PDX).await?;
@@ -64,11 +64,7 @@ async fn a_global_read_lock_does_not_outlast_an_emergency_failover() -> TestResu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_global_read_lock_does_not_outlast_a_planned_failover() -> TestResult {
     for is_visible in [false, true] {
-        let stack = start(with_performance_schema(
-            options("ftwrl-plan").with_async().with_manual_rejoin().with_gates(),
-            is_visible,
-        ))
-        .await?;
+        let stack = start(with_performance_schema(options("ftwrl-plan").with_gates(), is_visible)).await?;
         let (asked, fence) = request_and_hold_before_fence(&stack, PDX).await?;
         let mut backup = lock_as_root(&stack, PDX, GLOBAL_READ_LOCK).await?;
         drop(fence);
@@ -90,11 +86,7 @@ async fn a_global_read_lock_does_not_outlast_a_planned_failover() -> TestResult 
 /// A dump's lock is removed although the controllers restart before the first write. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_does_not_outlast_a_restart_of_the_controllers() -> TestResult {
-    let stack = start(with_performance_schema(
-        options("lock-restart").with_async().with_manual_rejoin(),
-        true,
-    ))
-    .await?;
+    let stack = start(with_performance_schema(options("lock-restart"), true)).await?;
     let mut dump = lock_as_root(&stack, PDX, TABLE_LOCK).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     stack.wait_for_emergency(None, SCENARIO_TIMEOUT).await?;
@@ -108,11 +100,7 @@ async fn a_lock_does_not_outlast_a_restart_of_the_controllers() -> TestResult {
 /// Locks that are taken after the promotion block writes for as long as their holders want. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_taken_on_the_new_primary_are_spared() -> TestResult {
-    let stack = start(with_performance_schema(
-        options("new-locks").with_async().with_manual_rejoin(),
-        true,
-    ))
-    .await?;
+    let stack = start(with_performance_schema(options("new-locks"), true)).await?;
     let earlier = stack.lab().mysql(PDX).await?;
     let pooled = application(&stack, PDX).await?;
     fail_over_to(&stack, PDX).await?;
@@ -141,11 +129,7 @@ async fn locks_taken_on_the_new_primary_are_spared() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_of_root_does_not_stop_an_emergency_failover() -> TestResult {
     for is_visible in [true, false] {
-        let stack = start(with_performance_schema(
-            options("root-report").with_manual_rejoin(),
-            is_visible,
-        ))
-        .await?;
+        let stack = start(with_performance_schema(options("root-report"), is_visible)).await?;
         let mut report = lock_as_root(&stack, PDX, "BEGIN; SELECT COUNT(*) FROM app.orders").await?;
         let mut administrator = stack.lab().mysql(PDX).await?;
         as_root(&stack, IAD, &["ALTER TABLE app.orders ADD note TEXT"]).await?;
@@ -165,11 +149,7 @@ async fn a_report_of_root_does_not_stop_an_emergency_failover() -> TestResult {
 /// too. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_that_holds_up_a_flush_is_killed() -> TestResult {
-    let stack = start(with_performance_schema(
-        options("flush-wait").with_manual_rejoin(),
-        true,
-    ))
-    .await?;
+    let stack = start(with_performance_schema(options("flush-wait"), true)).await?;
     insert(&stack, IAD, 1).await?;
     catch_up(&stack, PDX, IAD).await?;
     let (mut report, mut backup) = (application(&stack, PDX).await?, stack.lab().mysql(PDX).await?);
@@ -195,7 +175,7 @@ async fn a_query_that_holds_up_a_flush_is_killed() -> TestResult {
 /// data. spec: X-KILL-01
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_on_the_target_and_the_donor_lose_nothing() -> TestResult {
-    let options = options("donor-lock").with_manual_rejoin().with_network();
+    let options = options("donor-lock").with_network();
     let stack = start(with_performance_schema(options, false)).await?;
     let mut on_target = lock_as_root(&stack, PDX, BACKUP_LOCK).await?;
     let mut on_donor = lock_as_root(&stack, ORD, GLOBAL_READ_LOCK).await?;
@@ -217,7 +197,6 @@ async fn backups_on_the_target_and_the_donor_lose_nothing() -> TestResult {
 async fn a_dump_does_not_cut_a_fetch_short() -> TestResult {
     let options = options("fetch-lock")
         .with_async()
-        .with_manual_rejoin()
         .with_network()
         .with_spec("plannedFailover", json!({ "fenceGrace": "5s" }));
     let stack = start(options).await?;
@@ -239,7 +218,7 @@ async fn a_dump_does_not_cut_a_fetch_short() -> TestResult {
 /// not kill it. spec: X-AUTH-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_lock_of_root_does_not_block_commits() -> TestResult {
-    let options = options("role-lock").with_manual_rejoin();
+    let options = options("role-lock");
     let stack = start(options.with_spec("semiSync", json!({ "waitCount": 2 }))).await?;
     let mut holder = lock_as_root(&stack, ORD, ROLE_LOCK).await?;
     fail_over_to(&stack, PDX).await?;

@@ -41,7 +41,7 @@ async fn a_diverged_site_is_not_promoted() -> TestResult {
     stack.lab().kill(&mysqld(PDX)).await?;
     wait_for_emergency_wait_reason(&stack, IncomparableCandidates, "it has diverged").await?;
     let (_, advice) = plugin(&stack, &["explain", "orders"]).await?;
-    assert!(!advice.contains("--accept-loss"), "{advice}");
+    assert!(!advice.contains("choose orders iad"), "{advice}");
 
     stack.lab().start(&mysqld(PDX)).await?;
     wait_for_commit(&stack, PDX).await?;
@@ -96,7 +96,7 @@ async fn a_new_volume_of_the_chart_catches_up() -> TestResult {
 /// Commits that no probe saw are added to the recorded loss when the former primary returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_loss_includes_the_last_commits() -> TestResult {
-    let stack = start(options("late-loss").with_async().with_manual_rejoin().with_network()).await?;
+    let stack = start(options("late-loss").with_async().with_network()).await?;
     let cut = stack.network()?.cut_replicas_of(IAD);
     insert(&stack, IAD, 25).await?;
     stack.lab().kill(&mysqld(IAD)).await?;

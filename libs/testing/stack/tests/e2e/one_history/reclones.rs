@@ -55,7 +55,7 @@ async fn count_legacy_rows(stack: &Stack, site: &str) -> TestResult<Option<u64>>
 
 /// Starts a group whose controllers cannot list the applications' tables.
 async fn start_without_show_view(hint: &str, configuration: &str) -> TestResult<Stack> {
-    let mut options = options(hint).with_async().with_manual_rejoin();
+    let mut options = options(hint).with_async();
     options.lab.performance_schema = true;
     options.lab.mysqld_config.push(configuration.to_owned());
     let stack = Box::pin(Stack::provision(options)).await?;
@@ -89,7 +89,7 @@ async fn write_without_gtids(stack: &Stack, site: &str, statements: &[&str]) -> 
 /// A reclone is refused with the names of the tables that it would leave empty, and succeeds once they are converted.
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_of_other_engines_are_refused_by_name() -> TestResult {
-    let stack = start(options("myisam").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("myisam")).await?;
     as_root(&stack, IAD, &CREATE_MYISAM).await?;
     let others = [
         "CREATE TABLE app.empty (id INT) ENGINE = MEMORY",
@@ -153,7 +153,7 @@ async fn an_invisible_table_is_found_after_the_clone() -> TestResult {
 /// with the fix instead of retrying.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_created_during_the_clone_fails_it() -> TestResult {
-    let stack = start(options("archive").with_async().with_manual_rejoin().with_gates()).await?;
+    let stack = start(options("archive").with_async().with_gates()).await?;
     let mut held = stack.gate(PDX)?.hold_next("CLONE INSTANCE", HoldPoint::Before);
     let create = async {
         held.wait_until_reached().await?;
@@ -295,7 +295,7 @@ async fn the_only_second_copy_is_not_overwritten() -> TestResult {
 /// A reclone that would fail halfway because of a table's name or a read-only schema is refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_that_a_clone_cannot_drop_is_refused() -> TestResult {
-    let stack = start(options("backtick").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("backtick")).await?;
     as_root(&stack, IAD, &["CREATE TABLE app.`a``b` (id INT PRIMARY KEY)"]).await?;
     catch_up(&stack, PDX, IAD).await?;
     assert_rejected(&stack, PDX, "app.a`b").await?;
@@ -313,7 +313,7 @@ async fn a_table_that_a_clone_cannot_drop_is_refused() -> TestResult {
 /// A delayed replica keeps its delay across a reclone, and acknowledges for a primary that was cloned within that delay.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_replica_survives_reclones() -> TestResult {
-    let stack = start(options("clone-delay").with_manual_rejoin()).await?;
+    let stack = start(options("clone-delay")).await?;
     reconfigure(&stack, ORD, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600").await?;
     for (site, delay) in [(ORD, "3600"), (PDX, "0")] {
         assert_eq!(reclone(&stack, site).await?.phase, ReclonePhase::Succeeded);

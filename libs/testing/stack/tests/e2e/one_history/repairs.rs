@@ -58,7 +58,7 @@ async fn assert_backlog_survives_repairs(stack: &Stack) -> TestResult {
 /// Restarting disconnected receivers keeps the acknowledged transactions in their relay logs. spec: X-LAST-01
 #[tokio::test(flavor = "multi_thread")]
 async fn relay_logs_survive_reset_connections() -> TestResult {
-    let stack = start(options("relay-reset").with_manual_rejoin().with_network()).await?;
+    let stack = start(options("relay-reset").with_network()).await?;
     build_backlog(&stack).await?;
     let _reset = stack.network()?.disturb_replicas_of(IAD, LinkFault::Reset);
     assert_backlog_survives_repairs(&stack).await
@@ -67,7 +67,7 @@ async fn relay_logs_survive_reset_connections() -> TestResult {
 /// Setting the credentials of stopped replicas that the primary rejects keeps their relay logs. spec: X-LAST-01
 #[tokio::test(flavor = "multi_thread")]
 async fn relay_logs_survive_a_rejected_password() -> TestResult {
-    let stack = start(options("relay-password").with_manual_rejoin()).await?;
+    let stack = start(options("relay-password")).await?;
     build_backlog(&stack).await?;
     let user = &stack.lab().credentials().replication.user;
     let rotate = format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'not-in-the-secret'");
@@ -82,7 +82,7 @@ async fn relay_logs_survive_a_rejected_password() -> TestResult {
 /// A replica that is repointed to a new primary which it cannot reach still applies everything that it acknowledged.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_relay_log_survives_a_new_source() -> TestResult {
-    let stack = start(options("relay-repoint").with_manual_rejoin().with_network()).await?;
+    let stack = start(options("relay-repoint").with_network()).await?;
     slow_down(&stack, ORD, 1_000_000).await?;
     insert(&stack, IAD, ROWS).await?;
     let reset = stack.network()?.disturb_replicas_of(PDX, LinkFault::Reset);
@@ -105,7 +105,7 @@ async fn a_relay_log_survives_a_new_source() -> TestResult {
 /// A replica whose relay log ends in half a transaction of the lost primary applies the new primary's transactions.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_relay_log_may_end_in_a_partial_transaction() -> TestResult {
-    let stack = start(options("relay-partial").with_manual_rejoin().with_network()).await?;
+    let stack = start(options("relay-partial").with_network()).await?;
     let _slow = stack.network()?.disturb_replicas_of(IAD, LinkFault::Bandwidth(200_000));
     let mut session = application(&stack, IAD).await?;
     let large = "INSERT INTO app.orders (n) WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 500) \
@@ -129,7 +129,7 @@ async fn a_kept_relay_log_may_end_in_a_partial_transaction() -> TestResult {
 
 /// Starts a group with a `MEMORY` table, and restarts both replicas.
 async fn start_with_emptied_memory_table(hint: &str) -> TestResult<Stack> {
-    let stack = start(options(hint).with_manual_rejoin()).await?;
+    let stack = start(options(hint)).await?;
     as_root(&stack, IAD, &["CREATE TABLE app.scratch (id INT) ENGINE = MEMORY"]).await?;
     for site in [PDX, ORD] {
         catch_up(&stack, site, IAD).await?;
@@ -215,7 +215,7 @@ async fn a_received_transaction_rolls_the_promotion_back(stack: &Stack) -> TestR
 /// A write that is forced on the former primary before the third site is repointed does not reach that site.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_write_does_not_reach_the_third_site() -> TestResult {
-    let stack = start(options("forced-write").with_manual_rejoin().with_gates()).await?;
+    let stack = start(options("forced-write").with_gates()).await?;
     a_received_transaction_rolls_the_promotion_back(&stack).await?;
     let mut former = stack.lab().mysql(IAD).await?;
     let mut opened = stack.gate(PDX)?.hold_next("super_read_only = OFF", HoldPoint::After);

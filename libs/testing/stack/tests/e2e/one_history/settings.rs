@@ -50,7 +50,7 @@ async fn create_administrator(stack: &Stack) -> TestResult {
 /// A site that skipped rows under another role is not promoted after it becomes a candidate.
 #[tokio::test(flavor = "multi_thread")]
 async fn skipped_rows_are_remembered_across_a_change_of_role() -> TestResult {
-    let stack = start(options("changed-role").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("changed-role").with_async()).await?;
     for role in ["DisasterRecovery", "ReadOnly"] {
         patch_group(&stack, "/spec/sites/2/role", role).await?;
         reconfigure(&stack, ORD, FILTER).await?;
@@ -77,7 +77,7 @@ async fn skipped_rows_are_remembered_across_a_change_of_role() -> TestResult {
 /// `prepare` sees a filter, the status sees `sync_binlog=0`, `doctor` reports each once, and the group still fails over.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
-    let stack = start(options("same-rules").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("same-rules")).await?;
     create_administrator(&stack).await?;
     reconfigure(&stack, ORD, FILTER).await?;
     as_root(&stack, PDX, &["SET GLOBAL sync_binlog = 0"]).await?;
@@ -166,7 +166,7 @@ async fn log_logins(stack: &Stack) -> TestResult {
 /// Under `SemiSync`, a site whose `init_connect` would block its acknowledgers is promoted only once that is cleared.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_would_block_commits_is_named() -> TestResult {
-    let stack = start(options("init-blocks").with_manual_rejoin()).await?;
+    let stack = start(options("init-blocks")).await?;
     log_logins(&stack).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_emergency_wait_reason(&stack, AckersSilent, "SET GLOBAL init_connect = ''").await?;
@@ -179,7 +179,7 @@ async fn an_init_connect_that_would_block_commits_is_named() -> TestResult {
 /// name a privilege that resolves it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
-    let stack = start(options("init-connect").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("init-connect").with_async()).await?;
     let user = &stack.lab().credentials().replication.user;
     log_logins(&stack).await?;
     run(&stack, "promote orders pdx --dry-run").await?;

@@ -21,7 +21,7 @@ async fn has_kept_its_role(stack: &Stack) -> TestResult<bool> {
 /// Replication links that are reset or cut for a while cost neither a failover nor the waiting commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_replication_links_do_not_fence_the_primary() -> TestResult {
-    let stack = start(options("no-acks").with_manual_rejoin().with_network()).await?;
+    let stack = start(options("no-acks").with_network()).await?;
     for fault in [LinkFault::Reset, LinkFault::Cut] {
         let broken = stack.network()?.disturb_replicas_of(IAD, fault);
         wait_for_site(&stack, PDX, "disconnected", |status| !status.replicating).await?;
@@ -41,7 +41,7 @@ async fn broken_replication_links_do_not_fence_the_primary() -> TestResult {
 /// A transaction that takes longer than the stall limit to reach the replicas commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_transaction_commits_over_slow_links() -> TestResult {
-    let stack = start(options("slow-links").with_manual_rejoin().with_network()).await?;
+    let stack = start(options("slow-links").with_network()).await?;
     let _slow = stack
         .network()?
         .disturb_replicas_of(IAD, LinkFault::Bandwidth(8_000_000));
@@ -115,7 +115,7 @@ async fn assert_recovers_from_full_primary(stack: &Stack, interval: Duration) ->
 /// Replicas get back into a primary whose waiting commits have filled `max_connections`.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_waiting_commits_fill_the_primary() -> TestResult {
-    let stack = start(options("full").with_manual_rejoin()).await?;
+    let stack = start(options("full")).await?;
     assert_recovers_from_full_primary(&stack, Duration::from_millis(33)).await?;
     Ok(stack.down().await?)
 }
@@ -123,7 +123,7 @@ async fn writes_resume_after_waiting_commits_fill_the_primary() -> TestResult {
 /// They also do if the controllers have no administrative port, and compete with five times as many new clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_primary_recovers_without_an_administrative_port() -> TestResult {
-    let stack = Box::pin(Stack::provision(options("full-one-port").with_manual_rejoin())).await?;
+    let stack = Box::pin(Stack::provision(options("full-one-port"))).await?;
     for index in 0..3 {
         let patch = format!(r#"[{{"op":"remove","path":"/spec/sites/{index}/adminPort"}}]"#);
         stack

@@ -24,7 +24,7 @@ async fn roll_back_after(stack: &Stack, statements: &[&str]) -> TestResult<Plann
 /// spec: X-AUTH-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_checks_the_guard() -> TestResult {
-    let stack = start(options("undo-guard").with_async().with_manual_rejoin().with_gates()).await?;
+    let stack = start(options("undo-guard").with_async().with_gates()).await?;
     let ended = roll_back_after(&stack, &["SET GLOBAL event_scheduler = OFF"]).await?;
     assert_eq!(
         outcome_and_reason(&ended),
@@ -76,7 +76,7 @@ async fn fail_over_with(
 /// Log rotation on the fenced source, just before or after the gate, is not a second writer. spec: PF-PRO-11
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_on_the_fenced_source_does_not_fail_the_promotion() -> TestResult {
-    let stack = start(options("late-flush").with_manual_rejoin().with_gates()).await?;
+    let stack = start(options("late-flush").with_gates()).await?;
     for (source, target, held) in [(IAD, PDX, UNFENCE), (PDX, IAD, "RESET REPLICA ALL")] {
         let ended = fail_over_with(&stack, target, held, &["FLUSH SLOW LOGS"]).await?;
         assert_eq!(

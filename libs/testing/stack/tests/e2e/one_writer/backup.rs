@@ -16,7 +16,7 @@ const LOCK_WAIT_PERIOD: Duration = Duration::from_secs(2);
 /// spec: X-FEN-03, SB-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_during_a_backup() -> TestResult {
-    let options = options("backup-cut").with_async().with_manual_rejoin().with_lines();
+    let options = options("backup-cut").with_async().with_lines();
     let stack = run_scenario(
         "a cut during a backup",
         options,
@@ -42,7 +42,7 @@ async fn a_partition_during_a_backup() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_during_a_backup_without_a_sidecar() -> TestResult {
     let name = "a cut during a backup, the sidecar dead";
-    let options = options("backup-guard").with_async().with_manual_rejoin().with_lines();
+    let options = options("backup-guard").with_async().with_lines();
     let stack = run_scenario(name, options, emergency_guarantees(), async |fixture| {
         let backup = hold_backup_lock(&fixture.stack).await?;
         fixture.start_measuring();

@@ -13,7 +13,7 @@ use mysql_async::prelude::Queryable as _;
 /// spec: X-FEN-02, X-FEN-03, SB-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_during_a_long_write() -> TestResult {
-    let options = options("long-write").with_async().with_manual_rejoin().with_lines();
+    let options = options("long-write").with_async().with_lines();
     let stack = run_scenario(
         "a write of 15 s beside a cut",
         options,

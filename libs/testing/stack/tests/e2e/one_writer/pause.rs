@@ -24,10 +24,7 @@ const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_within_the_lease_causes_no_fence() -> TestResult {
     let name = "the primary paused for 2 s, three times";
-    let options = StackOptions::for_test("pauses")
-        .with_async()
-        .with_manual_rejoin()
-        .with_cooldown();
+    let options = StackOptions::for_test("pauses").with_async().with_cooldown();
     let promise = lossless_within(PAUSE_DURATION.saturating_add(MAX_WRITE_GAP));
     let stack = run_scenario(name, options, promise, async |fixture| {
         for _ in 0..3 {

@@ -29,7 +29,7 @@ const DELETE_DURATION: Duration = Duration::from_secs(2);
 /// A planned failover loses no write, whatever the primary's workload and settings.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_primary_loses_nothing() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("busy").with_async().with_manual_rejoin()).await?;
+    let stack = Stack::up(StackOptions::for_test("busy")).await?;
     let stack = an_alter_table_before_a_failover(stack).await?;
     let stack = a_primary_that_is_never_idle(stack).await?;
     let back = run_failover(&stack, FIRST).await?;

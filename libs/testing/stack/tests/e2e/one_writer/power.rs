@@ -18,7 +18,7 @@ async fn a_power_failure_after_which_the_dr_site_stays_down() -> TestResult {
     let name = "a power cut, the copy stays away";
     let stack = run_scenario(
         name,
-        options("power").with_async().with_manual_rejoin(),
+        options("power").with_async(),
         lossless_within(MAX_OUTAGE_AFTER_RESTART),
         async |fixture| {
             power_off(&fixture.stack).await?;

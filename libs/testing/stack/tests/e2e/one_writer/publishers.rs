@@ -20,7 +20,7 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(45);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_new_primary_is_lost_before_it_is_published() -> TestResult {
     let name = "no publisher, then the new primary killed";
-    let options = options("publishers").with_async().with_manual_rejoin().with_gates();
+    let options = options("publishers").with_async().with_gates();
     let promise = Guarantees {
         without_writer: emergency_guarantees().without_writer + PUBLISH_TIMEOUT,
         ..emergency_guarantees()

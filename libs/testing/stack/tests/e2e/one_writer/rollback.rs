@@ -25,7 +25,7 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
     let name = "the sidecar dead beside a big UPDATE";
     let stack = run_scenario(
         name,
-        options("rollback").with_async().with_manual_rejoin(),
+        options("rollback").with_async(),
         emergency_guarantees(),
         async |fixture| {
             let stack = &fixture.stack;

@@ -78,7 +78,7 @@ async fn an_acker_restarted_while_its_relay_log_is_applied() -> TestResult {
 }
 
 fn semi_sync_options(hint: &str) -> StackOptions {
-    options(hint).with_manual_rejoin()
+    options(hint)
 }
 
 /// Makes the second site the only acknowledger and blocks its applier for as long as the returned session lives.

@@ -24,10 +24,7 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_sidecar_causes_no_outage() -> TestResult {
     let name = "the primary's sidecar restarted twice";
-    let options = StackOptions::for_test("restarts")
-        .with_async()
-        .with_manual_rejoin()
-        .with_cooldown();
+    let options = StackOptions::for_test("restarts").with_cooldown();
     let stack = run_scenario(name, options, lossless_within(MAX_WRITE_GAP), async |fixture| {
         for _ in 0..2 {
             fixture.stack.kill_sidecar(FIRST).await?;
@@ -44,7 +41,7 @@ async fn a_restarted_sidecar_causes_no_outage() -> TestResult {
     let name = "the primary killed after the first certificates ended";
     let promise = Guarantees {
         without_writer: emergency_guarantees().without_writer + DEFAULT_LEASE,
-        ..emergency_guarantees()
+        ..lossless_emergency_guarantees()
     };
     let stack = run_scenario_on(name, stack, promise, async |fixture| {
         fixture.start_measuring();
@@ -79,7 +76,7 @@ async fn a_sidecar_that_stays_down_causes_a_failover() -> TestResult {
     let name = "the primary's sidecar stays down";
     let stack = run_scenario(
         name,
-        options("no-sidecar").with_async().with_manual_rejoin(),
+        options("no-sidecar").with_async(),
         lossless_emergency_guarantees(),
         async |fixture| {
             fixture.stack.kill_sidecar(FIRST).await?;

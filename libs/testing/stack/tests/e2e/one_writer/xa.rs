@@ -20,10 +20,7 @@ const MAX_ROLLBACK_OUTAGE: Duration = Duration::from_secs(5);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_prepared_right_before_the_fence() -> TestResult {
     let name = "planned: an XA transaction prepared beside the fence";
-    let options = StackOptions::for_test("xa")
-        .with_async()
-        .with_manual_rejoin()
-        .with_gates();
+    let options = StackOptions::for_test("xa").with_async().with_gates();
     let stack = run_scenario(name, options, lossless_within(MAX_ROLLBACK_OUTAGE), async |fixture| {
         as_root(
             &fixture.stack,

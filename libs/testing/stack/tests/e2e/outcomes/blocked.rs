@@ -22,7 +22,7 @@ use crate::support::{
 /// report: B16
 #[tokio::test(flavor = "multi_thread")]
 async fn fence_blockers_are_waited_for_in_admission() -> TestResult {
-    let mut options = StackOptions::for_test("fence-would-block").without_sidecars();
+    let mut options = StackOptions::for_test("fence-would-block");
     options.lab.performance_schema = true;
     let stack = Stack::up(options).await?;
     let ledger = stack.start_ledger().await?;

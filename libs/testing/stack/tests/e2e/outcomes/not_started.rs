@@ -27,7 +27,7 @@ fn assert_untouched(run: &PlannedFailover) {
 /// spec: PF-REQ-01, PF-REQ-03, PF-REQ-04, PF-REQ-05, PF-ADM-01
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_are_rejected() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("refused").without_sidecars().with_gates()).await?;
+    let stack = Stack::up(StackOptions::for_test("refused").with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     for (target, reason, detail) in [
         ("sjc", Reason::UnknownSite, "\"sjc\" is not in spec.sites"),

@@ -25,7 +25,7 @@ const TAINT: &str = "shipstream.io/db-readonly-orders";
 /// report: B62, B69, B72. spec: PF-PUB-01, PF-PUB-02
 #[tokio::test(flavor = "multi_thread")]
 async fn dns_and_taints_follow_failover_and_failback() -> TestResult {
-    let mut options = StackOptions::for_test("published").without_sidecars();
+    let mut options = StackOptions::for_test("published");
     options.lab = options.lab.with_knot();
     let stack = Stack::up(options).await?;
     publish_everywhere(&stack).await?;

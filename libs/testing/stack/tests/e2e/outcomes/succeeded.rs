@@ -25,7 +25,7 @@ const DNS_ENDPOINT_NAME: &str = "bloodraven-orders";
 /// report: B04. spec: PF-PUB-01, PF-PUB-02, PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("succeeded").without_sidecars()).await?;
+    let stack = Stack::up(StackOptions::for_test("succeeded")).await?;
     let ledger = stack.start_ledger().await?;
     let has_tags = stack.lab().mysql("iad").await?.server_version() >= (8, 3, 0);
     if !has_tags {

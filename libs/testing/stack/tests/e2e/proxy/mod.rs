@@ -20,10 +20,7 @@ use crate::support::{
 /// emergency failover, and HAProxy follows the roles throughout.
 #[tokio::test(flavor = "multi_thread")]
 async fn proxied_clients_get_no_errors() -> TestResult {
-    let options = StackOptions::for_test("proxy")
-        .with_async()
-        .with_manual_rejoin()
-        .with_proxies(2);
+    let options = StackOptions::for_test("proxy").with_proxies(2);
     let stack = Stack::up(options.with_spec("plannedFailover", json!({ "fenceGrace": "3s" }))).await?;
     stack.wait_until_settled().await?;
     let haproxy = Haproxy::start(&stack)?;

@@ -8,7 +8,7 @@ use crate::support::{patch_spec, writable_sites};
 /// Only a retired site can be removed. It can neither return nor stay writable, and the rest of the group fails over without it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retired_site_leaves_for_good() -> TestResult {
-    let stack = start_group(options("retire").with_manual_rejoin()).await?;
+    let stack = start_group(options("retire")).await?;
     let mut sites = stack.read_group().await?.base.spec.sites;
     for (site, cause) in [(IAD, "is the primary"), (PDX, "PrimaryCandidate")] {
         let (code, output) = plugin(&stack, &["retire", "orders", site]).await?;

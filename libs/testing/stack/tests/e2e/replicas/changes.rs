@@ -52,7 +52,6 @@ const FAULT_POINTS: [FaultPoint; 8] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn runs_survive_leader_changes() -> TestResult {
     let options = StackOptions::for_test("leaders")
-        .without_sidecars()
         .with_gates()
         .with_two_replicas()
         .with_spec("pollInterval", json!("500ms"));

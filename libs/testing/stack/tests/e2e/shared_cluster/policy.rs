@@ -12,7 +12,7 @@ use crate::support::{RUN_TIMEOUT, TestResult, eventually};
 /// the group's own are published.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_allowed_objects_are_published() -> TestResult {
-    let mut options = StackOptions::for_test("policy").without_sidecars();
+    let mut options = StackOptions::for_test("policy");
     for (key, entries) in [
         (
             "policy.allowed-dns-names",

@@ -23,10 +23,7 @@ const IDLE_CONNECTIONS: usize = 100;
 /// spec: X-LEASE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn promises_and_connections_are_limited() -> TestResult {
-    let mut options = StackOptions::for_test("limits")
-        .with_async()
-        .with_manual_rejoin()
-        .with_spec("sidecar", json!({ "leaseTimeout": "12s" }));
+    let mut options = StackOptions::for_test("limits").with_spec("sidecar", json!({ "leaseTimeout": "12s" }));
     "trace".clone_into(&mut options.log_filter);
     let stack = Stack::up(options).await?;
     stack.wait_until_settled().await?;

@@ -26,13 +26,7 @@ const EVENT_HANDOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// report: B75
 #[tokio::test(flavor = "multi_thread")]
 async fn events_fire_only_on_the_primary() -> TestResult {
-    let stack = Stack::up(
-        StackOptions::for_test("events")
-            .with_async()
-            .with_manual_rejoin()
-            .with_api_faults(),
-    )
-    .await?;
+    let stack = Stack::up(StackOptions::for_test("events").with_api_faults()).await?;
     let ledger = stack.start_ledger().await?;
     wait_until_active(&stack, "iad").await?;
     let statements = [

@@ -51,7 +51,7 @@ async fn readers_are_sent_to_caught_up_replicas_only() -> TestResult {
 /// spec: PF-TOP-05
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_serve_reads_without_a_primary() -> TestResult {
-    let stack = start(options("readers-outage").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("readers-outage").with_async()).await?;
     wait_for_reader_labels(&stack, &["ord", "pdx"]).await?;
     let serves = async || Ok(reader_labels(&stack).await?.contains("ord"));
     stack.stop(Component::Promoter).await?;
@@ -81,7 +81,7 @@ async fn replicas_serve_reads_without_a_primary() -> TestResult {
 /// spec: PF-TOP-05
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfit_replica_stops_serving_reads_without_a_failover() -> TestResult {
-    let stack = start(options("readers-unfit").with_async().with_manual_rejoin()).await?;
+    let stack = start(options("readers-unfit").with_async()).await?;
     wait_for_reader_labels(&stack, &["ord", "pdx"]).await?;
     stack.stop(Component::StatusWriter).await?;
     stack.lab().kill(&mysqld("iad")).await?;

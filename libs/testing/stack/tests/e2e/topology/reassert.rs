@@ -25,7 +25,6 @@ const REASSERT_TIMEOUT: Duration = Duration::from_secs(12);
 async fn a_self_fenced_primary_is_made_writable_again() -> TestResult {
     let options = StackOptions::for_test("reassert")
         .with_async()
-        .with_manual_rejoin()
         .with_replica(Component::TopologyManager);
     let stack = Stack::up(options).await?;
     let ledger = stack.start_ledger().await?;
@@ -62,7 +61,7 @@ async fn a_self_fenced_primary_is_made_writable_again() -> TestResult {
 /// spec: PF-HEA-02, X-LEASE-01, SB-01
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_a_quick_restart_of_the_primary() -> TestResult {
-    let stack = Stack::up(StackOptions::for_test("soon-back").with_async().with_manual_rejoin()).await?;
+    let stack = Stack::up(StackOptions::for_test("soon-back").with_async()).await?;
     let ledger = stack.start_ledger().await?;
     wait_until_active(&stack, "iad").await?;
     // A promoted replica must already have the ledger's table.

@@ -114,13 +114,7 @@ async fn a_diverged_primary_rejoins_after_a_reclone() -> TestResult {
 /// report: B42
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_survives_topology_manager_restarts() -> TestResult {
-    let stack = Stack::up(
-        StackOptions::for_test("reclone-killed")
-            .with_async()
-            .with_manual_rejoin()
-            .with_gates(),
-    )
-    .await?;
+    let stack = Stack::up(StackOptions::for_test("reclone-killed").with_async().with_gates()).await?;
     wait_until_active(&stack, "iad").await?;
     let rows = [
         "CREATE TABLE app.filling (id BIGINT AUTO_INCREMENT PRIMARY KEY, text LONGTEXT)",
