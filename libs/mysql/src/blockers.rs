@@ -170,8 +170,15 @@ fn parse_statement(row: &Row) -> Result<Statement, RowParseError> {
         who: parse_session_info(row)?,
         state: column::<Option<String>>(row, "state")?.unwrap_or_default(),
         // A statement may contain binary literals.
-        text: column::<Option<Vec<u8>>>(row, "info")?.map(|text| String::from_utf8_lossy(&text).into_owned()),
+        text: column::<Option<Vec<u8>>>(row, "info")?
+            .map(|text| String::from_utf8_lossy(&text).into_owned())
+            .filter(|text| !is_event_body(text)),
     })
+}
+
+/// The server compiles an event as a procedure, and shows that definition while the event is between two statements.
+fn is_event_body(text: &str) -> bool {
+    text.starts_with("CREATE PROCEDURE ") && text.contains("() SQL SECURITY INVOKER ")
 }
 
 /// A session's current statement. The text may contain personal data or a password, so only its first keyword is

@@ -46,6 +46,24 @@ async fn a_long_update_is_reported_and_can_be_killed() {
     session.set_super_read_only().await.unwrap();
 }
 
+/// A running event, such as the guard, is not taken for a schema change, but its writes are reported.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_blocks_only_while_it_writes() {
+    let lab = one_server("blockers-event").await;
+    create_table(&lab).await;
+    let (mut admin, mut session) = (root(&lab, SOURCE).await, session(&lab, SOURCE).await);
+    let event = "DO GET_LOCK('go', 0); CREATE EVENT app.job ON SCHEDULE EVERY 1 HOUR STARTS NOW() + INTERVAL 2 SECOND DO BEGIN \
+                 DO GET_LOCK('go', 600); IF EXISTS (TABLE app.t) THEN UPDATE app.t SET n = n + SLEEP(60); END IF; END; \
+                 LOCK TABLES app.t WRITE; DO RELEASE_LOCK('go')";
+    admin.query_drop(event).await.unwrap();
+    let waiting = "SELECT id FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'";
+    let is_running = async || admin.query_first::<u64, _>(waiting).await.unwrap().is_some();
+    eventually("the event runs", is_running).await;
+    assert_eq!(session.fence_blockers(Duration::ZERO).await.unwrap(), []);
+    admin.query_drop("UNLOCK TABLES").await.unwrap();
+    assert!(wait_for_blocker(&mut session, SECOND).await.what.starts_with("UPDATE"));
+}
+
 /// With the performance schema on, locks of idle sessions, which the processlist does not show, are reported with their
 /// session; `spec: X-PRE-01` in part, `report: B24`.
 #[tokio::test(flavor = "multi_thread")]
