@@ -232,7 +232,16 @@ impl Stack {
                     text(&account.password)
                 ),
                 format!("[sidecar]\ngroup = {}\nsite = {}\n", text(&self.key.name), text(site)),
-                format!("host = {}\nport = {}\n", text(&node.host.to_string()), node.port),
+                // The chart uses the socket, to which TLS does not apply.
+                if options
+                    .settings
+                    .iter()
+                    .any(|(_, key, _)| key.starts_with("sidecar.tls."))
+                {
+                    format!("host = {}\nport = {}\n", text(&node.host.to_string()), node.port)
+                } else {
+                    format!("socket = {}\n", path(&node.socket))
+                },
                 format!("pid-file = {}\n", path(&node.socket.with_extension("pid"))),
                 format!("listen = {}\n", text(&format!("{}:{}", node.host, node.sidecar_port))),
                 format!(

@@ -74,7 +74,7 @@ pub(crate) fn plan(
         log: node.log.clone(),
         ports: listening.into(),
         // A killed server leaves its lock file behind, and mysqld refuses to start while the PID in it appears alive.
-        stale_files: vec![node.socket.clone(), dir.join("mysqld.sock.lock")],
+        stale_files: vec![dir.join("mysqld.sock.lock")],
         dir,
     };
     Ok((node, spec))
