@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
 use bloodraven_lab::{Lab, MysqlNode, SiteRole, TimedOut};
 use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
+use bloodraven_types::group::SiteStatus;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{PlannedFailover, RunId, SiteName};
 use futures::StreamExt;
@@ -175,7 +176,20 @@ fn summarize(group: &Group) -> String {
             )
         },
     );
-    format!("active site {active}, request {request}, claim {claim:?}, emergency {emergency:?}, run {run}")
+    let reclone = status.reclone.as_ref().map(|reclone| (reclone.phase, &reclone.message));
+    let sites: Vec<String> = status.sites.iter().map(summarize_site).collect();
+    format!(
+        "active site {active}, request {request}, claim {claim:?}, emergency {emergency:?}, run {run}, reclone {reclone:?}; {}",
+        sites.join("; ")
+    )
+}
+
+fn summarize_site(site: &SiteStatus) -> String {
+    let roles = [(site.replicating, "replicates"), (site.serves_reads, "serves reads")];
+    let roles = roles.into_iter().filter_map(|(has, role)| has.then_some(role));
+    let problems = site.problems.iter().map(|problem| problem.code.as_str());
+    let details: Vec<&str> = roles.chain(problems).chain(site.message.as_deref()).collect();
+    format!("{} {} ({})", site.name, site.state, details.join(", "))
 }
 
 fn spec(lab: &Lab, options: &StackOptions) -> Value {
