@@ -13,8 +13,8 @@ use serde::Deserialize;
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
 use super::{junit, set_environment, stacks};
 
-/// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
-const SERVER_TESTS: usize = 3;
+/// The number of concurrent tests on real servers, as in `.config/nextest.toml`.
+const SERVER_TESTS: usize = 2;
 
 #[derive(Debug, Deserialize)]
 struct List {
@@ -60,9 +60,9 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     }
     let command = |expression: &str| {
         let mut command = nextest(workspace, "run", expression, filter);
-        // Use more threads than a small machine has CPUs: many tests mostly wait, especially those on real servers.
+        // Use more threads than a small machine has CPUs: many tests mostly wait.
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        command.arg(format!("--test-threads={}", processors.max(SERVER_TESTS)));
+        command.arg(format!("--test-threads={}", processors.max(3)));
         // By default, each Go server would spin on all CPUs and collect garbage frequently.
         let share = (processors / SERVER_TESTS).max(1);
         command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
