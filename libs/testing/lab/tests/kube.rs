@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::{Lab, LabError, LabOptions, ProcessName};
+use bloodraven_lab::{Lab, LabError, LabOptions, ProcessName, eventually};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -305,5 +305,9 @@ async fn a_shared_api_server_is_as_good_as_new() {
     drop((lab, other_lab));
     owner.wait().unwrap();
     Lab::remove_abandoned();
-    assert!(!replacement.exists() && !other.exists());
+    // Another test may have begun the removal first.
+    let are_removed = async || Ok((!replacement.exists() && !other.exists()).then_some(()));
+    eventually("the removal", Duration::from_secs(60), are_removed)
+        .await
+        .unwrap();
 }

@@ -22,8 +22,13 @@ async fn empty_servers_wait_for_their_turn() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_primary_is_cloned() -> TestResult {
     let stack = start_group(automatic("empty-primary")).await?;
-    stack.replace_volume(IAD).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_promotion(&stack, PDX).await?;
+    // While the new primary's commits are blocked, an empty server replicates instead.
+    insert(&stack, PDX, 1).await?;
+    wait_for_site(&stack, ORD, "as a replica", |site| site.replicating).await?;
+    wait_for_site(&stack, PDX, "without problems", |site| site.problems.is_empty()).await?;
+    stack.replace_volume(IAD).await?;
     assert!(assert_rejoined(&stack).await?.status.reclone.is_some());
     Ok(())
 }
