@@ -72,6 +72,7 @@ x-beside: &beside
   BLOODRAVEN_SIDECAR__GROUP: orders
   BLOODRAVEN_SIDECAR__SOCKET: /run/mysqld/mysqld.sock
   BLOODRAVEN_SIDECAR__PID_FILE: /run/mysqld/mysqld.pid
+  BLOODRAVEN_SIDECAR__BINLOG_INDEX: /var/lib/mysql/binlog.index
   BLOODRAVEN_SIDECAR__CERTIFICATE: /run/bloodraven/sidecar.crt
   BLOODRAVEN_SIDECAR__KEY: /run/bloodraven/sidecar.key
   BLOODRAVEN_SIDECAR__AUTHORITY: /run/bloodraven/ca.crt
@@ -247,7 +248,7 @@ services:
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: iad }
     network_mode: service:iad
     pid: service:iad
-    volumes: ["sidecar-iad:/run/bloodraven", "socket-iad:/run/mysqld", "probe:/probe:ro"]
+    volumes: ["sidecar-iad:/run/bloodraven", "socket-iad:/run/mysqld", "mysql-iad:/var/lib/mysql:ro", "probe:/probe:ro"]
   valkey-iad:
     <<: *valkey
     command: [valkey-server, /run/caches/valkey.conf]
@@ -278,7 +279,7 @@ services:
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: pdx }
     network_mode: service:pdx
     pid: service:pdx
-    volumes: ["sidecar-pdx:/run/bloodraven", "socket-pdx:/run/mysqld", "probe:/probe:ro"]
+    volumes: ["sidecar-pdx:/run/bloodraven", "socket-pdx:/run/mysqld", "mysql-pdx:/var/lib/mysql:ro", "probe:/probe:ro"]
   valkey-pdx:
     <<: *valkey
     command: [valkey-server, /run/caches/valkey.conf]
@@ -309,7 +310,7 @@ services:
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: ord }
     network_mode: service:ord
     pid: service:ord
-    volumes: ["sidecar-ord:/run/bloodraven", "socket-ord:/run/mysqld", "probe:/probe:ro"]
+    volumes: ["sidecar-ord:/run/bloodraven", "socket-ord:/run/mysqld", "mysql-ord:/var/lib/mysql:ro", "probe:/probe:ro"]
   valkey-ord:
     <<: *valkey
     command: [valkey-server, /run/caches/valkey.conf]

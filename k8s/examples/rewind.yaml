@@ -1,14 +1,7 @@
-# Lets a crashed primary be rewound. Apply it after sidecar.yaml, as k8s/docs/rejoin.md describes.
+# Lets a crashed primary be rewound. Apply it after the current sidecar.yaml, as k8s/docs/rejoin.md describes.
 spec:
   template:
     spec:
-      initContainers:
-        - name: bloodraven-sidecar
-          env:
-            - {name: BLOODRAVEN_SIDECAR__BINLOG_INDEX, value: /var/lib/mysql/binlog.index}
-          volumeMounts:
-            # The same volume and subPath as mysqld's.
-            - {name: data, mountPath: /var/lib/mysql, readOnly: true}
       containers:
         - name: mysql
           # Your args follow, so they must not repeat `mysqld`.

@@ -44,6 +44,7 @@ spec:
             - {name: BLOODRAVEN_SIDECAR__SITE, value: iad}
             - {name: BLOODRAVEN_SIDECAR__SOCKET, value: /var/run/mysqld/mysqld.sock}
             - {name: BLOODRAVEN_SIDECAR__PID_FILE, value: /var/run/mysqld/mysqld.pid}
+            - {name: BLOODRAVEN_SIDECAR__BINLOG_INDEX, value: /var/lib/mysql/binlog.index}
             - {name: BLOODRAVEN_SIDECAR__CERTIFICATE, value: /etc/sidecar/tls.crt}
             - {name: BLOODRAVEN_SIDECAR__KEY, value: /etc/sidecar/tls.key}
             - {name: BLOODRAVEN_SIDECAR__AUTHORITY, value: /etc/sidecar/ca.crt}
@@ -73,6 +74,8 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           volumeMounts:
             - {name: mysql-run, mountPath: /var/run/mysqld}
+            # For the binary logs: the same volume and subPath as mysqld's.
+            - {name: data, mountPath: /var/lib/mysql, readOnly: true}
             # Promises made to other sites must survive a container restart, so use your data volume. MySQL ignores
             # names that start with a dot when it initializes a data directory.
             - {name: data, mountPath: /var/lib/bloodraven, subPath: .bloodraven-sidecar}
@@ -90,11 +93,19 @@ spec:
                   - /bin/sh
                   - -c
                   # Waits 2 s for the sidecar to write into the file, and then 65 s for it to move or fence the primary and remove the file.
-                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done; rm -f "$0"'
+                  # Without its answer, disconnects the clients of a semi-sync source, since a shutdown would confirm their waiting commits.
+                  - |
+                    : >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done
+                    [ ! -e "$0" ] || MYSQL_PWD=$(cat "$1") mysql --no-defaults --user=fence --socket="${0%/*}/mysqld.sock" --connect-timeout=3 --execute="
+                      SET GLOBAL offline_mode = EXISTS (SELECT 1 FROM performance_schema.global_variables WHERE variable_value = 'ON'
+                        AND variable_name IN ('offline_mode', 'rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled'))"
+                    rm -f "$0"
                   - /var/run/mysqld/prestop
+                  - /etc/fence/password
           volumeMounts:
             - name: mysql-run
               mountPath: /var/run/mysqld
+            - {name: fence, mountPath: /etc/fence, readOnly: true}
       volumes:
         - name: mysql-run
           emptyDir: {medium: Memory}

@@ -212,13 +212,14 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{/* The sidecar container. Takes a dict of `root` and `site`. */}}
 {{- define "mysql-group.sidecar" -}}
 {{- $root := .root -}}
+{{- $readsLogs := or (include "mysql-group.rewinds" $root) (eq (($root.Values.spec).durability | toString) "SemiSync") -}}
 - name: sidecar
   image: {{ include "mysql-group.image" (dict "image" $root.Values.sidecar.image "tag" $root.Chart.AppVersion) | quote }}
   imagePullPolicy: {{ $root.Values.sidecar.image.pullPolicy | quote }}
   command: [/usr/bin/bloodraven-sidecar]
   args:
     - "--config=/etc/bloodraven/config/{{ .site.name }}.toml"
-    {{- if include "mysql-group.rewinds" $root }}
+    {{- if $readsLogs }}
     - --set=sidecar.binlog-index=/var/lib/mysql/binlog.index
     {{- end }}
     {{- range $key, $value := $root.Values.sidecar.settings }}
@@ -247,7 +248,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
       drop: [ALL]
   volumeMounts:
     - {name: data, mountPath: /var/lib/bloodraven, subPath: sidecar}
-    {{- if include "mysql-group.rewinds" $root }}
+    {{- if $readsLogs }}
     - {name: data, mountPath: /var/lib/mysql, subPath: mysql, readOnly: true}
     {{- end }}
     - {name: run, mountPath: /run/mysqld, subPath: mysqld}
@@ -268,7 +269,7 @@ spec:
 {{- end }}
 {{- end -}}
 
-{{/* Not empty if a crashed primary may be rewound. Only then does the sidecar get to read the data directory. */}}
+{{/* Not empty if a crashed primary may be rewound. */}}
 {{- define "mysql-group.rewinds" -}}
 {{- if eq (((.Values.spec).replication).rejoin | toString) "Automatic" }}true{{ end -}}
 {{- end -}}

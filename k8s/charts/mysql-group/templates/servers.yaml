@@ -153,8 +153,15 @@ spec:
                   - /bin/sh
                   - -c
                   # Waits 2 s for the sidecar to write into the file, and then 65 s for it to move or fence the primary and remove the file.
-                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done; rm -f "$0"'
+                  # Without its answer, disconnects the clients of a semi-sync source, since a shutdown would confirm their waiting commits.
+                  - |
+                    : >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done
+                    [ ! -e "$0" ] || MYSQL_PWD=$(cat "$1") mysql --no-defaults --user=fence --socket="${0%/*}/mysqld.sock" --connect-timeout=3 --execute="
+                      SET GLOBAL offline_mode = EXISTS (SELECT 1 FROM performance_schema.global_variables WHERE variable_value = 'ON'
+                        AND variable_name IN ('offline_mode', 'rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled'))"
+                    rm -f "$0"
                   - /run/mysqld/prestop
+                  - /etc/mysql-accounts/fence-password
           # No liveness probe: only the sidecar may kill the server. An access-denied response also counts as ready.
           readinessProbe:
             exec:
