@@ -45,7 +45,7 @@ struct RequestSender {
     requests: mpsc::Sender<IncomingRequest>,
     saved_tail: watch::Receiver<TailReport>,
     binary_logs: watch::Receiver<BinaryLogReport>,
-    shutdown: watch::Receiver<Option<UnfencedShutdown>>,
+    shutdown: ShutdownWatch,
     stop: PendingStop,
 }
 
@@ -73,7 +73,7 @@ impl Responder for RequestSender {
 
     fn complete_report(&self, report: &mut SidecarReport) {
         report.binary_logs = Some(self.binary_logs.borrow().clone());
-        report.unfenced_shutdown = *self.shutdown.borrow();
+        report.unfenced_shutdown = self.shutdown.current();
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let responder = RequestSender {
         requests,
         binary_logs: start_purger(context, Arc::clone(&ctx.server), groups.clone()),
-        saved_tail: start_rewinder(context, store.clone(), &group, groups, shutdown.clone()),
+        saved_tail: start_rewinder(context, store.clone(), &group, groups, shutdown.report.subscribe()),
         shutdown,
         stop: stop.clone(),
     };
@@ -193,27 +193,27 @@ fn start_purger(
     latest
 }
 
-/// Starts the task that notices a shutdown without a fence. Returns its latest report.
+/// Starts the task that handles a shutdown without a fence.
 fn start_shutdown_watch(
     context: &Context<SidecarConfig>,
     server: Arc<LocalServer>,
     groups: watch::Receiver<Option<Group>>,
-) -> watch::Receiver<Option<UnfencedShutdown>> {
+) -> ShutdownWatch {
     let (own, cancel) = (&context.config.sidecar, context.cancel.clone());
-    let (report, latest) = watch::channel(None);
     let watch = ShutdownWatch {
         server,
         site: SiteName::new(&own.site),
         groups,
-        fence: FenceMark::new(&own.state_dir),
+        binlog_index: own.binlog_index.clone(),
         file: own.state_dir.join("unfenced-shutdown"),
-        report,
+        report: watch::Sender::default(),
     };
+    let running = watch.clone();
     context.tasks.spawn_loop("shutdown-watch", async move {
-        Box::pin(run_with_shutdown_grace(cancel.cancelled(), watch.run())).await;
+        Box::pin(run_with_shutdown_grace(cancel.cancelled(), running.run())).await;
         Ok::<(), BoxError>(())
     });
-    latest
+    watch
 }
 
 /// Serves the kubelet's endpoints, and answers the `preStop` command if mysqld's directory is shared. Returns the function to

@@ -39,7 +39,8 @@ pub(crate) struct SidecarSection {
     /// The path of mysqld's PID file. Without it, the sidecar never kills mysqld and cannot confirm that mysqld has
     /// exited.
     pub(crate) pid_file: Option<PathBuf>,
-    /// The path of mysqld's binary log index, with the logs next to it. Without it, a former primary never rejoins automatically.
+    /// The path of mysqld's binary log index, with the logs next to it. Without it, a former primary never rejoins automatically,
+    /// and a failover under `SemiSync` waits for a primary that was shut down without a fence.
     pub(crate) binlog_index: Option<PathBuf>,
     /// The address on which the sidecar serves requests from peers and controllers.
     pub(crate) listen: SocketAddr,

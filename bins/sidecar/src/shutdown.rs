@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use bloodraven_mysql::LocalServer;
 use bloodraven_mysql::binlog::Tail;
@@ -39,13 +39,13 @@ impl FenceMark {
         tail.shutdown.is_some_and(|stop| !is_protected(stop))
     }
 
-    /// Changes with each fence.
-    pub(crate) fn modified(&self) -> Option<SystemTime> {
-        fs::metadata(&self.0).ok()?.modified().ok()
-    }
-
     fn read(&self) -> Option<Timestamp> {
-        let since = self.modified()?.duration_since(UNIX_EPOCH).ok()?;
+        let since = fs::metadata(&self.0)
+            .ok()?
+            .modified()
+            .ok()?
+            .duration_since(UNIX_EPOCH)
+            .ok()?;
         Some(Timestamp::from_unix_seconds(since.as_secs().cast_signed()))
     }
 }

@@ -1,13 +1,13 @@
-//! Notices a shutdown that bypassed the fence of [`crate::shutdown`]. Nothing can keep it from confirming commits, but a failover
-//! can wait for the server that has them.
+//! Handles a shutdown that bypassed the fence of [`crate::shutdown`]. The server is killed before it gives up waiting for
+//! replicas that are still connected. Without such replicas it confirms its commits at once, so a failover is told the last one.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bloodraven_failover::{durability, fitness};
-use bloodraven_mysql::{CommitWaits, LocalServer};
-use bloodraven_ports::LocalError;
+use bloodraven_mysql::{LocalServer, binlog};
+use bloodraven_ports::{LocalDatabase as _, LocalError};
 use bloodraven_types::SiteName;
 use bloodraven_types::latest::{Group, UnfencedShutdown};
 use tokio::fs;
@@ -15,104 +15,97 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::shutdown::FenceMark;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// mysqld gives its sessions 8 s to end. It then disconnects the replicas, which ends the wait for their acknowledgements.
+const KILL_DELAY: Duration = Duration::from_secs(6);
 
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// While commits are stalled, the report must be ready before a failover can choose its target.
-const SHORT_INTERVAL: Duration = Duration::from_millis(50);
-
+#[derive(Clone)]
 pub(crate) struct ShutdownWatch {
     pub(crate) server: Arc<LocalServer>,
     pub(crate) site: SiteName,
     pub(crate) groups: watch::Receiver<Option<Group>>,
-    pub(crate) fence: FenceMark,
+    pub(crate) binlog_index: Option<PathBuf>,
     /// Keeps the report when the sidecar is stopped with its server.
     pub(crate) file: PathBuf,
     pub(crate) report: watch::Sender<Option<UnfencedShutdown>>,
 }
 
-#[derive(Clone, Copy)]
-struct Sample {
-    waits: CommitWaits,
-    is_stalled: bool,
-    last_fence: Option<SystemTime>,
-}
-
 impl ShutdownWatch {
+    /// Includes a shutdown that the loop has not seen yet, because a failover may be faster.
+    pub(crate) fn current(&self) -> Option<UnfencedShutdown> {
+        if self.has_new_shutdown() {
+            return Some(UnfencedShutdown::default());
+        }
+        self.report.borrow().clone()
+    }
+
     /// Never returns.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(&self) {
         if let Ok(stored) = fs::read(&self.file).await {
             self.report
                 .send_replace(Some(serde_json::from_slice(&stored).unwrap_or_default()));
         }
+        let mut index = self.binlog_index.clone();
         loop {
-            sleep(SAMPLE_INTERVAL).await;
-            let (is_primary, is_replica) = self.groups.borrow().as_ref().map_or((false, false), |group| {
-                let is_replica = fitness::status_of(group, &self.site).is_some_and(|site| site.replicating);
-                (group.status.active_site.as_ref() == Some(&self.site), is_replica)
-            });
-            if is_primary && self.wait_count() > 0 {
-                self.watch_primary().await;
-            } else if is_replica {
-                self.record(None).await;
+            sleep(POLL_INTERVAL).await;
+            if self.has_new_shutdown() {
+                tracing::warn!("the primary was shut down without a fence");
+                // The disk may hang, and the kill must not wait for it.
+                tokio::spawn(self.clone().kill_if_stuck());
+                self.record(Some(UnfencedShutdown::default())).await;
+                self.server.forget_shutdown();
+                index.clone_from(&self.binlog_index);
+            }
+            if let Err(error) = self.update_report(index.clone()).await {
+                tracing::warn!(%error, "cannot find the server's last transaction, so a failover waits for this server");
+                index = None;
             }
         }
     }
 
-    /// Returns when the server no longer accepts writes.
-    async fn watch_primary(&self) {
-        let (mut last, mut was_closed) = (None::<Sample>, false);
-        loop {
-            let last_fence = self.last_fence().await;
-            match (self.server.commit_waits().await, last) {
-                (Ok(Some(waits)), _) => {
-                    let is_stalled = is_stalled(last.map(|last| last.waits), waits, self.wait_count());
-                    (last, was_closed) = (
-                        Some(Sample {
-                            waits,
-                            is_stalled,
-                            last_fence,
-                        }),
-                        false,
-                    );
-                    self.record(None).await;
-                }
-                // A killed process looks the same for an instant, so it takes two observations.
-                (Err(_), Some(last)) if self.server.is_shutting_down() => {
-                    if last.last_fence != last_fence {
-                        return;
-                    }
-                    if std::mem::replace(&mut was_closed, true) {
-                        tracing::warn!("the primary was shut down without a fence");
-                        let mut shutdown = UnfencedShutdown::default();
-                        shutdown.was_stalled = last.is_stalled;
-                        return self.record(Some(shutdown)).await;
-                    }
-                }
-                (Ok(None) | Err(LocalError::Exited(_)), _) | (Err(_), None) => return,
-                (Err(_), Some(_)) => {}
-            }
-            let is_urgent = was_closed || last.is_some_and(|last| last.is_stalled);
-            sleep(if is_urgent { SHORT_INTERVAL } else { SAMPLE_INTERVAL }).await;
+    fn has_new_shutdown(&self) -> bool {
+        let is_semi_sync =
+            (self.groups.borrow().as_ref()).is_some_and(|group| durability::wait_count(&group.spec).is_some());
+        is_semi_sync && self.server.is_stopping_unfenced()
+    }
+
+    async fn kill_if_stuck(self) {
+        let pid = self.server.running_pid();
+        sleep(KILL_DELAY).await;
+        let may_commit = self.current().is_some_and(|shutdown| shutdown.last_gtid.is_none());
+        if may_commit && pid.is_some() && pid == self.server.running_pid() {
+            tracing::warn!("killing mysqld before its shutdown confirms commits that no replica has acknowledged");
+            self.server.kill_process();
         }
     }
 
-    fn wait_count(&self) -> u32 {
-        let group = self.groups.borrow();
-        group
-            .as_ref()
-            .and_then(|group| durability::wait_count(&group.spec))
-            .unwrap_or(0)
+    /// Adds the last transaction once it is known, and withdraws the report once the server has a role again.
+    async fn update_report(&self, index: Option<PathBuf>) -> anyhow::Result<()> {
+        let Some(mut shutdown) = self.report.borrow().clone() else {
+            return Ok(());
+        };
+        let probe = self.server.probe().await;
+        if probe.as_ref().is_ok_and(|probe| probe.writable || self.is_replica()) && !self.has_new_shutdown() {
+            self.record(None).await;
+        } else if let Some(index) = index.filter(|_| shutdown.last_gtid.is_none()) {
+            let has_exited = matches!(probe, Err(LocalError::Exited(_)));
+            let last = spawn_blocking(move || binlog::final_transaction(&index, has_exited)).await??;
+            shutdown.last_gtid = last.map(|gtid| gtid.to_string());
+            self.record(Some(shutdown)).await;
+        }
+        Ok(())
     }
 
-    async fn last_fence(&self) -> Option<SystemTime> {
-        let fence = self.fence.clone();
-        spawn_blocking(move || fence.modified()).await.ok()?
+    fn is_replica(&self) -> bool {
+        self.groups.borrow().as_ref().is_some_and(|group| {
+            group.status.active_site.as_ref() != Some(&self.site)
+                && fitness::status_of(group, &self.site).is_some_and(|site| site.replicating)
+        })
     }
 
-    /// The report comes first, because it can only delay a failover, and a hung disk must not withhold it.
+    /// The report comes first, because a hung disk must not withhold it.
     async fn record(&self, shutdown: Option<UnfencedShutdown>) {
-        if self.report.send_replace(shutdown) == shutdown {
+        if self.report.send_replace(shutdown.clone()) == shutdown {
             return;
         }
         let stored = match shutdown {
@@ -129,39 +122,5 @@ impl ShutdownWatch {
         fs::write(&self.file, serde_json::json!(shutdown).to_string()).await?;
         fs::File::open(&self.file).await?.sync_all().await?;
         fs::File::open(self.file.with_file_name(".")).await?.sync_all().await
-    }
-}
-
-/// A busy primary always has waiting commits, so only a lack of progress counts.
-fn is_stalled(before: Option<CommitWaits>, now: CommitWaits, wait_count: u32) -> bool {
-    now.clients < wait_count.into()
-        || now.waiting > 0 && before.is_some_and(|before| before.waiting > 0 && before.acknowledged == now.acknowledged)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Commits are stalled without enough replicas or without progress, but not on an idle or a busy primary.
-    #[test]
-    fn only_missing_acknowledgements_are_a_stall() {
-        let waits = |(clients, waiting, acknowledged)| CommitWaits {
-            clients,
-            waiting,
-            acknowledged,
-        };
-        for (before, now, expected) in [
-            ((2, 0, 7), (2, 0, 7), false),
-            ((2, 0, 7), (2, 1, 7), false),
-            ((2, 1, 7), (2, 1, 8), false),
-            ((2, 1, 7), (2, 1, 7), true),
-            ((2, 0, 7), (0, 0, 7), true),
-        ] {
-            assert_eq!(
-                is_stalled(Some(waits(before)), waits(now), 1),
-                expected,
-                "{before:?} {now:?}"
-            );
-        }
     }
 }

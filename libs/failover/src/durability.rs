@@ -28,8 +28,8 @@ use crate::ownership::claim::{self, Claim};
 
 /// The problem of a surveyed site that is configured to acknowledge, although the status rules that out.
 pub const UNLISTED_ACKER: &str = "UnlistedAcknowledger";
-/// The problem of a surveyed former primary that was shut down, without a fence, while its commits were stalled.
-pub const STALLED_AT_SHUTDOWN: &str = "StalledAtShutdown";
+/// The problem of a surveyed former primary that was shut down without a fence. Its GTID set is the server's last transaction.
+pub const CONFIRMED_BY_SHUTDOWN: &str = "ConfirmedByShutdown";
 
 /// The number of acknowledgements that a commit must wait for, or `None` under asynchronous replication.
 pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {

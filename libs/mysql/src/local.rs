@@ -1,7 +1,7 @@
 //! Probes, fences and guards the MySQL server next to a sidecar. Nothing in this module makes the server writable.
 //!
 //! ```text
-//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs ── waits     separate connections, so that a hung one blocks no other
+//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs     separate connections, so that a hung one blocks no other
 //! ```
 //!
 //! The guard connection holds `GET_LOCK('bloodraven.lease')` with a `wait_timeout` chosen by the caller. An event
@@ -15,7 +15,6 @@ mod shutdown;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::PoisonError;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bloodraven_ports::{LocalDatabase, LocalError, LocalProbe, Password, SemiSyncWaits};
@@ -25,7 +24,7 @@ use secrecy::ExposeSecret as _;
 use tokio::sync::Mutex;
 
 pub use self::binary_logs::{BinaryLogs, PurgeBlocker, VolumeSpace};
-pub use self::shutdown::CommitWaits;
+use self::shutdown::WriteState;
 use crate::connection::query;
 use crate::connector::client_tls;
 use crate::error_text::error_text;
@@ -70,8 +69,7 @@ pub struct LocalServer {
     clock: std::sync::Mutex<Option<ServerClock>>,
     /// The error from the most recent login, if the server rejected it.
     refusal: std::sync::Mutex<Option<String>>,
-    /// Whether the most recent failure to connect was due to a shutdown.
-    is_shutting_down: AtomicBool,
+    write_state: std::sync::Mutex<WriteState>,
     probe: Mutex<Option<Conn>>,
     fence: Mutex<Option<Conn>>,
     shut: Mutex<Option<Conn>>,
@@ -80,7 +78,6 @@ pub struct LocalServer {
     events: Mutex<Option<Conn>>,
     space: Mutex<Option<Conn>>,
     logs: Mutex<Option<Conn>>,
-    waits: Mutex<Option<Conn>>,
 }
 
 impl LocalDatabase for LocalServer {
@@ -107,7 +104,9 @@ impl LocalDatabase for LocalServer {
                 guard_has_fenced: column(row, "guard_has_fenced")?,
             })
         };
-        read().map_err(LocalError::Unresponsive)
+        let probe = read().map_err(LocalError::Unresponsive)?;
+        self.record_accepts_writes(probe.writable && !probe.offline_mode);
+        Ok(probe)
     }
 
     async fn fence(&self) -> Result<(), LocalError> {
@@ -118,9 +117,9 @@ impl LocalDatabase for LocalServer {
             ""
         };
         let text = format!("SET SESSION lock_wait_timeout = 1; {scheduler} {FENCE}");
-        self.run(&self.fence, &text, FENCE, self.options.fence_timeout)
-            .await
-            .map(drop)
+        self.run(&self.fence, &text, FENCE, self.options.fence_timeout).await?;
+        self.record_accepts_writes(false);
+        Ok(())
     }
 
     async fn enable_offline_mode(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
@@ -129,6 +128,7 @@ impl LocalDatabase for LocalServer {
         let answer = self
             .run(&self.shut, &text, ENABLE_OFFLINE_MODE, self.options.fence_timeout)
             .await?;
+        self.record_accepts_writes(false);
         let found = semi_sync::parse_state(answer.get(1), answer.get(2)).map_err(LocalError::Unresponsive)?;
         Ok(found.source.map(|source| SemiSyncWaits {
             enabled: source.enabled,
@@ -253,7 +253,7 @@ impl LocalServer {
             options,
             clock: std::sync::Mutex::default(),
             refusal: std::sync::Mutex::default(),
-            is_shutting_down: AtomicBool::new(false),
+            write_state: std::sync::Mutex::default(),
             probe: Mutex::default(),
             fence: Mutex::default(),
             shut: Mutex::default(),
@@ -262,7 +262,6 @@ impl LocalServer {
             events: Mutex::default(),
             space: Mutex::default(),
             logs: Mutex::default(),
-            waits: Mutex::default(),
         }
     }
 
@@ -387,7 +386,6 @@ impl LocalServer {
         match connection.query_drop(settings).await {
             Ok(()) => {
                 self.record_refusal(None);
-                self.is_shutting_down.store(false, Ordering::Relaxed);
                 // Record the process now, to distinguish a later exit from a process that was never visible.
                 self.process.running_pid();
                 Ok(connection)
@@ -444,8 +442,9 @@ impl LocalServer {
         } else {
             false
         };
-        let is_shutting_down = no_process_listens && self.process.is_orderly_exit();
-        self.is_shutting_down.store(is_shutting_down, Ordering::Relaxed);
+        if no_process_listens {
+            self.record_missing_listener();
+        }
         if let mysql_async::Error::Server(refusal) = error {
             return self.login_error(&refusal, None);
         }

@@ -76,7 +76,7 @@ pub(crate) fn parse_state(variables: Option<&Vec<Row>>, status: Option<&Vec<Row>
     Ok(SemiSync { source, replica })
 }
 
-pub(crate) fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, RowParseError> {
+fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, RowParseError> {
     let old = with_legacy_names(wanted);
     for row in rows {
         let name: String = column(row, "Variable_name")?;
@@ -87,7 +87,7 @@ pub(crate) fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, RowPar
     Ok(None)
 }
 
-pub(crate) fn number(text: Option<String>) -> Result<u64, RowParseError> {
+fn number(text: Option<String>) -> Result<u64, RowParseError> {
     let text = text.unwrap_or_default();
     text.parse()
         .map_err(|error| format!("{text:?} is not a number: {error}"))

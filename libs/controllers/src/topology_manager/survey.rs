@@ -131,7 +131,11 @@ async fn survey_sites<P: Ports, X: Sidecars>(
         }
         if unlisted.iter().flatten().any(|(name, _)| *name == site.name) {
             let message = "it is configured to acknowledge commits, but status.semiSync.ackers does not list it";
-            add_problem(group, surveyed, durability::UNLISTED_ACKER, message);
+            add_problem(
+                group,
+                surveyed,
+                SiteProblem::new(durability::UNLISTED_ACKER, &[], message),
+            );
         }
         surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
         surveyed.replication_login_error = login_errors.remove(&site.name);
@@ -139,11 +143,9 @@ async fn survey_sites<P: Ports, X: Sidecars>(
     Surveyed { sites }
 }
 
-fn add_problem(group: &Group, site: &mut SurveyedSite, code: &str, message: &str) {
+fn add_problem(group: &Group, site: &mut SurveyedSite, problem: SiteProblem) {
     let recorded = || fitness::recorded_problems(group, &site.site);
-    site.problems
-        .get_or_insert_with(recorded)
-        .push(SiteProblem::new(code, &[], message));
+    site.problems.get_or_insert_with(recorded).push(problem);
 }
 
 /// Asks the former primary's sidecar, during the survey, how its server stopped. A running host refuses a connection within one
@@ -179,13 +181,11 @@ async fn with_source_shutdown<P: Ports, X: Sidecars>(
     };
     let shutdown = report.ok().and_then(|report| report.unfenced_shutdown);
     let site = surveyed.sites.iter_mut().find(|site| site.site == source.name);
-    if let Some(site) = site.filter(|_| shutdown.is_some_and(|shutdown| shutdown.was_stalled)) {
-        add_problem(
-            group,
-            site,
-            durability::STALLED_AT_SHUTDOWN,
-            "it was shut down while its commits were stalled",
-        );
+    if let Some((site, shutdown)) = site.zip(shutdown) {
+        let message = "it was shut down without a fence";
+        let mut problem = SiteProblem::new(durability::CONFIRMED_BY_SHUTDOWN, &[], message);
+        problem.gtid_set = shutdown.last_gtid;
+        add_problem(group, site, problem);
     }
     surveyed
 }

@@ -15,18 +15,17 @@ use crate::durability::{self, Quorum};
 use crate::fitness;
 use crate::planned::follow_up;
 
-const SHUT_DOWN: &str =
-    "the primary was shut down while its commits waited for a replica, so MySQL may have confirmed them without one";
+const SHUT_DOWN: &str = "the primary was shut down without a fence, which confirms waiting commits, and no acknowledger is known to have its last one";
 
 fn records_shutdown(candidates: &[CandidateStatus]) -> bool {
     let mut details = candidates.iter().filter_map(|candidate| candidate.detail.as_deref());
     details.any(|detail| detail.starts_with(SHUT_DOWN))
 }
 
-/// Adds a shutdown with stalled commits to the former primary's entry, so that it outlasts the sidecar that reported it.
+/// Adds a shutdown that may have confirmed missing commits to the former primary's entry, so that it outlasts the sidecar that reported it.
 pub(super) fn with_shutdown(survey: &Survey<'_>, mut candidate: CandidateStatus) -> CandidateStatus {
     let run = survey.group.status.emergency.as_deref();
-    if run.and_then(|run| run.source_site.as_ref()) == Some(&candidate.name) && was_stalled_at_shutdown(survey) {
+    if run.and_then(|run| run.source_site.as_ref()) == Some(&candidate.name) && may_lack_shutdown_commits(survey) {
         let rest = candidate.detail.map(|detail| format!("; {detail}")).unwrap_or_default();
         candidate.detail = Some(format!("{SHUT_DOWN}{rest}"));
     }
@@ -35,17 +34,20 @@ pub(super) fn with_shutdown(survey: &Survey<'_>, mut candidate: CandidateStatus)
 
 /// Whether a survey has found something that a later one might not.
 pub(super) fn has_new_evidence(now: &[CandidateStatus], recorded: &[CandidateStatus]) -> bool {
-    has_new_unapplied(now, recorded) || records_shutdown(now) && !records_shutdown(recorded)
+    has_new_unapplied(now, recorded) || records_shutdown(now) != records_shutdown(recorded)
 }
 
-/// Whether the ackers' responses prove nothing.
-fn was_stalled_at_shutdown(survey: &Survey<'_>) -> bool {
-    let run = survey.group.status.emergency.as_deref().filter(|_| !survey.is_forecast);
-    run.is_some_and(|run| records_shutdown(&run.candidates))
-        || survey
-            .sites
-            .iter()
-            .any(|site| fitness::has_problem(&site.problems, durability::STALLED_AT_SHUTDOWN))
+/// Whether a shutdown may have confirmed a commit that no acker has. An acker with the last transaction has the earlier ones too.
+fn may_lack_shutdown_commits(survey: &Survey<'_>) -> bool {
+    let mut sites = survey.sites.iter();
+    let Some(shutdown) =
+        sites.find_map(|site| fitness::find_problem(&site.problems, durability::CONFIRMED_BY_SHUTDOWN))
+    else {
+        let run = survey.group.status.emergency.as_deref().filter(|_| !survey.is_forecast);
+        return run.is_some_and(|run| records_shutdown(&run.candidates));
+    };
+    let last = shutdown.gtid_set.as_deref().and_then(|set| set.parse::<GtidSet>().ok());
+    last.is_none_or(|last| !required_transactions(survey).contains(&last))
 }
 
 /// Whether the site's response includes every transaction that it ever acknowledged.
@@ -86,7 +88,7 @@ pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<Ac
     let quorum = durability::ackers_to_stop(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
     let survey = Survey::new(group, surveyed, true);
     let quorum = with_unlisted_ackers(&survey, quorum);
-    if was_stalled_at_shutdown(&survey) && intact_primary(&survey).is_none()
+    if may_lack_shutdown_commits(&survey) && intact_primary(&survey).is_none()
         || check_committed_present(&survey).is_some()
         || !survey.history.is_primary(run.source_server_uuid?)
     {
@@ -205,7 +207,7 @@ pub(super) fn check_acker_coverage(survey: &Survey<'_>, goal: &GtidSet) -> Optio
         let is_crash_safe = !fitness::has_problem(&primary.problems, fitness::code::NOT_CRASH_SAFE);
         goal.contains(&primary.executed) && (is_crash_safe || is_confirmed)
     });
-    if !has_everything && was_stalled_at_shutdown(survey) {
+    if !has_everything && may_lack_shutdown_commits(survey) {
         return Some(SHUT_DOWN.to_owned());
     }
     (!has_everything && quorum.ackers.len() - unknown.len() < quorum.needed).then(|| {

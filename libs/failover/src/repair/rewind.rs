@@ -87,11 +87,11 @@ pub fn decide_start(group: &Group, site: &SiteName) -> StartDecision {
 }
 
 /// The errant transactions of a running former primary, which must be saved before it can be recloned automatically.
+/// They are saved under either policy, because only the logs show a shutdown that the sidecar has missed.
 pub fn tail_to_save<'a>(group: &'a Group, site: &SiteName) -> Option<&'a str> {
     let status = fitness::status_of(group, site)?;
-    let is_due = is_automatic(group)
-        && status.divergent_tail == Some(DivergentTail::NeverAcknowledged)
-        && replacing_failover(group, site).is_some();
+    let is_due =
+        status.divergent_tail == Some(DivergentTail::NeverAcknowledged) && replacing_failover(group, site).is_some();
     // A reclone has begun, and its mark is in no log.
     let is_marked = |errant: &str| {
         errant

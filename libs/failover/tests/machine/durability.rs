@@ -1,7 +1,7 @@
 //! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
 //! primary is lost.
 
-use bloodraven_failover::durability::{STALLED_AT_SHUTDOWN, ackers_to_stop, quorum, with_acker_listed};
+use bloodraven_failover::durability::{CONFIRMED_BY_SHUTDOWN, ackers_to_stop, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target};
 use bloodraven_failover::planned::spare_ackers::abandoned_target;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
@@ -117,17 +117,34 @@ fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, expected_text: &s
     assert_eq!(choose_site(group, surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
-/// A shutdown with stalled commits is remembered after its sidecar is gone, even if the failover waited for something else.
+/// A shutdown without a fence is remembered after its sidecar is gone, even if the failover waited for something else.
 #[test]
-fn a_stalled_shutdown_outlasts_its_report() {
+fn an_unfenced_shutdown_outlasts_its_report() {
     let (mut group, mut reported) = survey(1, &[]);
     let (_, unreported) = survey(1, &[(PDX, 99), (FRA, 99)]);
     assert_eq!(choose_site(&group, &unreported, None), Ok(site(PDX)));
-    reported.sites[0].problems = Some(vec![SiteProblem::new(STALLED_AT_SHUTDOWN, &[], "")]);
+    reported.sites[0].problems = Some(vec![SiteProblem::new(CONFIRMED_BY_SHUTDOWN, &[], "")]);
     for surveyed in [&reported, &unreported] {
         let candidates = choose_target(&group, surveyed, true, None).candidates;
         group.status.emergency.as_mut().unwrap().candidates = candidates;
         assert_waits_for_ackers(&group, &unreported, "was shut down");
+    }
+}
+
+/// After a shutdown without a fence, the failover continues exactly when an acker has the primary's last transaction.
+#[test]
+fn the_last_transaction_ends_the_wait_for_a_shutdown() {
+    let (mut group, unreported) = survey(1, &[(PDX, 98), (FRA, 99)]);
+    for (last, waits) in [(None, true), (Some("100"), true), (Some("99"), false)] {
+        let mut reported = unreported.clone();
+        let mut problem = SiteProblem::new(CONFIRMED_BY_SHUTDOWN, &[], "");
+        problem.gtid_set = last.map(|last| gtids(IAD, last));
+        reported.sites[0].problems = Some(vec![problem]);
+        for surveyed in [&reported, &unreported] {
+            assert_eq!(choose_site(&group, surveyed, None).is_err(), waits, "{last:?}");
+            let candidates = choose_target(&group, surveyed, true, None).candidates;
+            group.status.emergency.as_mut().unwrap().candidates = candidates;
+        }
     }
 }
 

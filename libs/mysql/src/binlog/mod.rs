@@ -16,7 +16,7 @@ use futures::FutureExt as _;
 pub use print::{PrintError, Printer};
 pub use stream::{Received, TransactionEvent, TransactionStream};
 pub use summary::Summary;
-pub use tail::{Cut, Tail, TailError, was_left_open};
+pub use tail::{Cut, Tail, TailError, final_transaction, was_left_open};
 pub use transactions::{TransactionHeader, copy_transactions};
 
 /// The client library panics on some malformed events.

@@ -90,6 +90,36 @@ pub fn was_left_open(index: &Path) -> Result<bool, TailError> {
         .map_or(Ok(false), |last| Ok(Log::open(last)?.is_in_use))
 }
 
+/// The GTID of the last transaction in the logs of this index file, or an empty set if they have none. `None` if another may
+/// follow, because the server has neither ended its log nor exited.
+///
+/// # Errors
+/// If a log cannot be read.
+pub fn final_transaction(index: &Path, has_exited: bool) -> Result<Option<GtidSet>, TailError> {
+    let (mut gtid, mut is_final) = (GtidSet::new(), has_exited);
+    for path in list_logs(index)?.iter().rev() {
+        let (mut log, mut last) = (Log::open(path)?, None);
+        if log.is_in_use && !is_final {
+            return Ok(None);
+        }
+        while let Some(header) = log.next_event(false)? {
+            if header.kind == GTID || header.kind == TAGGED_GTID {
+                last = Some(log.read_gtid(header.kind)?);
+            }
+            // A rotation closes the file too.
+            is_final |= header.kind == STOP;
+        }
+        if let Some((uuid, tag, number)) = &last {
+            gtid.insert_interval(*uuid, tag.as_ref(), *number, *number)
+                .map_err(io::Error::other)?;
+        }
+        if last.is_some() || !is_final {
+            break;
+        }
+    }
+    Ok(is_final.then_some(gtid))
+}
+
 impl Tail {
     /// Reads the logs of this index file, back to the one that has a transaction of `history`.
     ///

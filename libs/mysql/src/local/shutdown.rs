@@ -1,50 +1,62 @@
-//! Observes what a shutdown of the local server would confirm without an acknowledgement.
+//! Tells a shutdown of a server that accepts writes from a crash, and from a shutdown after a fence.
 
-use std::sync::atomic::Ordering;
-
-use bloodraven_ports::LocalError;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use super::LocalServer;
-use crate::rows::{column, only_row};
-use crate::semi_sync::{number, value};
 
-/// The semi-sync counters of a server that accepts writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommitWaits {
-    /// The connected replicas that acknowledge.
-    pub clients: u64,
-    /// The sessions that wait for an acknowledgement.
-    pub waiting: u64,
-    /// The commits that have been acknowledged.
-    pub acknowledged: u64,
+/// For an instant, a killed process looks like one that is shutting down.
+const MAX_KILL_DURATION: Duration = Duration::from_millis(50);
+
+/// What the latest requests have shown about applications' writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum WriteState {
+    #[default]
+    Refused,
+    Accepted,
+    /// They were accepted until the server stopped listening at this time.
+    Interrupted(Instant),
+    ShutDown,
 }
 
 impl LocalServer {
-    /// `None` if applications cannot commit, or their commits do not wait.
-    ///
-    /// # Errors
-    /// If the server does not answer.
-    pub async fn commit_waits(&self) -> Result<Option<CommitWaits>, LocalError> {
-        const QUERY: &str = "SELECT @@GLOBAL.read_only OR @@GLOBAL.offline_mode AS is_closed; \
-                             SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%'";
-        let answer = self.run(&self.waits, QUERY, QUERY, self.options.probe_timeout).await?;
-        let status = |name: &str| value(answer.get(1).map_or(&[], Vec::as_slice), name);
-        let read = || {
-            let is_closed: bool = column(only_row(&answer, 0)?, "is_closed")?;
-            if is_closed || status("Rpl_semi_sync_source_status")?.as_deref() != Some("ON") {
-                return Ok(None);
-            }
-            Ok(Some(CommitWaits {
-                clients: number(status("Rpl_semi_sync_source_clients")?)?,
-                waiting: number(status("Rpl_semi_sync_source_wait_sessions")?)?,
-                acknowledged: number(status("Rpl_semi_sync_source_yes_tx")?)?,
-            }))
-        };
-        read().map_err(LocalError::Unresponsive)
+    /// Whether the server accepted writes when it last responded, and has begun a shutdown since. Sends no request.
+    pub fn is_stopping_unfenced(&self) -> bool {
+        let state = *self.write_state();
+        state != WriteState::Refused && self.has_removed_socket().unwrap_or(state == WriteState::ShutDown)
     }
 
-    /// Whether the latest attempt to connect found that the server is shutting down, or has shut down.
-    pub fn is_shutting_down(&self) -> bool {
-        self.is_shutting_down.load(Ordering::Relaxed)
+    /// Makes [`Self::is_stopping_unfenced`] false until the next such shutdown.
+    pub fn forget_shutdown(&self) {
+        self.record_accepts_writes(false);
+    }
+
+    pub(super) fn record_accepts_writes(&self, accepts: bool) {
+        *self.write_state() = if accepts {
+            WriteState::Accepted
+        } else {
+            WriteState::Refused
+        };
+    }
+
+    pub(super) fn record_missing_listener(&self) {
+        let is_orderly = self.process.is_orderly_exit() || self.has_removed_socket() == Some(true);
+        let mut state = self.write_state();
+        *state = match *state {
+            WriteState::Accepted if is_orderly => WriteState::Interrupted(Instant::now()),
+            WriteState::Interrupted(since) if is_orderly && since.elapsed() < MAX_KILL_DURATION => *state,
+            WriteState::Interrupted(_) if is_orderly => WriteState::ShutDown,
+            WriteState::ShutDown => WriteState::ShutDown,
+            WriteState::Refused | WriteState::Accepted | WriteState::Interrupted(_) => WriteState::Refused,
+        };
+    }
+
+    /// A shutdown removes the socket before it ends any session, and a crash leaves it behind. `None` over TCP.
+    fn has_removed_socket(&self) -> Option<bool> {
+        Some(!self.options.socket.as_ref()?.exists())
+    }
+
+    fn write_state(&self) -> MutexGuard<'_, WriteState> {
+        self.write_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

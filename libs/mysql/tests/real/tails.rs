@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_mysql::binlog::{Printer, Tail, TailError, copy_transactions};
+use bloodraven_lab::ProcessName;
+use bloodraven_mysql::binlog::{Printer, Tail, TailError, copy_transactions, final_transaction};
 use bloodraven_ports::DatabaseSession as _;
 use mysql_async::prelude::Queryable as _;
 
@@ -171,4 +172,25 @@ async fn a_damaged_log_misleads_no_reader() {
             assert!(print(&saved).await.1, "{number}: {tail:?}");
         }
     }
+}
+
+/// The last transaction is final after a crash or a shutdown but not after a rotation, and is found behind empty logs.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_transaction_is_final_once_the_log_has_ended() {
+    let lab = one_server("mysql-final").await;
+    create_table(&lab).await;
+    let executed = async || session(&lab, SOURCE).await.read_gtid_executed().await.unwrap().1;
+    let (before, mut writer) = (executed().await, root(&lab, SOURCE).await);
+    writer.query_drop("INSERT INTO app.t (n) VALUES (1)").await.unwrap();
+    let last = Some(executed().await.subtract(&before));
+    let index = lab.site(SOURCE).unwrap().data_dir.join("binlog.index");
+    let before_rotation = index.with_extension("earlier");
+    std::fs::copy(&index, &before_rotation).unwrap();
+    writer.query_drop("FLUSH BINARY LOGS").await.unwrap();
+    for index in [&before_rotation, &index] {
+        assert_eq!(final_transaction(index, false).unwrap(), None);
+        assert_eq!(final_transaction(index, true).unwrap(), last);
+    }
+    lab.stop(&ProcessName::mysql(SOURCE)).await.unwrap();
+    assert_eq!(final_transaction(&index, false).unwrap(), last);
 }

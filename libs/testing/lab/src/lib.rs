@@ -63,8 +63,8 @@ mod writer;
 pub use access::MysqlAccount;
 pub use binlog_reader::BinlogReader;
 pub use bloodraven_server_binaries::{
-    InstallError, KUBE_ASSETS_VARIABLE, MYSQL_VARIABLE, Part, Progress, SYSTEM_PACKAGES, SilentProgress, cache_dir,
-    faketime_library, install, kubectl, valkey_client,
+    ExtractedTree, InstallError, KUBE_ASSETS_VARIABLE, MYSQL_VARIABLE, Part, Progress, SYSTEM_PACKAGES, SilentProgress,
+    cache_dir, faketime_library, install, kubectl, valkey_client,
 };
 pub use error::LabError;
 pub use faults::{

@@ -32,10 +32,12 @@ impl From<SidecarStatus> for SidecarReport {
 }
 
 /// A shutdown of a writable semi-sync primary. It confirms the commits that wait for an acknowledgement.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct UnfencedShutdown {
-    /// Whether acknowledgements had stopped by then.
-    pub was_stalled: bool,
+    /// The last transaction in the binary logs, as a GTID set. Absent while the server can still commit, and if the sidecar cannot
+    /// read the logs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_gtid: Option<String>,
 }

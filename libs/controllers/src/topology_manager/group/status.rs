@@ -143,7 +143,10 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
                 status.saved_tail = self.saved_tails.get(&site.name).cloned().flatten();
                 let has_role = status.replicating || status.state == SiteState::Writable;
-                if !has_role && self.unfenced_shutdowns.get(&site.name) == Some(&true) {
+                let is_logged = status.saved_tail.as_ref().is_some_and(|saved| {
+                    saved.unfenced_shutdown_time.is_some() && status.divergent_gtid.as_ref() == Some(&saved.gtid_set)
+                });
+                if !has_role && (is_logged || self.unfenced_shutdowns.get(&site.name) == Some(&true)) {
                     let message = tail::Doubt::ShutDown.to_string();
                     status
                         .problems

@@ -1,53 +1,111 @@
 //! A primary is shut down while a commit waits for an acknowledgement.
 
-use bloodraven_lab::{LinkFault, LinkHandle};
+use bloodraven_lab::{ExtractedTree, LinkFault, LinkHandle, Part};
 use bloodraven_types::enums::{DivergentTail, EmergencyWaitReason};
+use tokio::task::JoinHandle;
 
 use super::*;
 
-/// The sidecar kills a server whose shutdown outlasts the lease, before it confirms anything.
+const DUMP_THREADS: &str = "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+
+/// The end of the lease would fence or kill the server first.
 fn with_long_lease(options: StackOptions) -> StackOptions {
     options.with_spec("sidecar", serde_json::json!({ "leaseTimeout": "30s" }))
 }
 
-/// Shuts down the primary during a commit. The commit must fail if the hook runs, and succeed otherwise.
-async fn shut_down_during_commit(stack: &Stack, runs_hook: bool) -> TestResult<LinkHandle> {
+/// Leaves a commit waiting, with the topology manager stopped. The task returns whether the commit succeeded.
+async fn stall_commit(stack: &Stack) -> TestResult<(LinkHandle, JoinHandle<bool>)> {
     let (mut writer, mut root) = (application(stack, IAD).await?, stack.lab().mysql(IAD).await?);
+    // An emergency failover would fence the server.
+    stack.stop(Component::TopologyManager).await?;
     let cut = stack.network()?.cut_replicas_of(IAD);
-    let write = tokio::spawn(async move { writer.query_drop(INCREMENT).await });
+    let write = tokio::spawn(async move { writer.query_drop(INCREMENT).await.is_ok() });
     let find_waiting = async || Ok(root.query_first::<u64, _>(WAITING).await?);
     eventually("a waiting commit", SCENARIO_TIMEOUT, find_waiting).await?;
-    // Neither a handover nor an emergency failover may fence the server first.
-    stack.stop(Component::Admission).await?;
-    stack.stop(Component::TopologyManager).await?;
-    assert_holds_for("a stalled commit", Duration::from_secs(2), async || {
-        Ok(!write.is_finished())
-    })
-    .await?;
-    if runs_hook {
-        let file = stack.lab().site(IAD)?.socket.with_file_name("prestop");
-        std::fs::write(&file, "")?;
-        eventually("the end of the hook", SCENARIO_TIMEOUT, async || {
-            Ok((!file.exists()).then_some(()))
-        })
-        .await?;
+    Ok((cut, write))
+}
+
+/// Makes a shutdown confirm a commit that no replica has. The sidecar is left paused, and has seen nothing of it.
+async fn confirm_commit_by_shutdown(stack: &Stack) -> TestResult<LinkHandle> {
+    stack.pause_sidecar(IAD)?;
+    let (cut, write) = stall_commit(stack).await?;
+    let mut root = stack.lab().mysql(IAD).await?;
+    for id in root.query::<u64, _>(DUMP_THREADS).await? {
+        root.query_drop(format!("KILL {id}")).await?;
     }
     stack.lab().stop(&mysqld(IAD)).await?;
-    assert_eq!(write.await?.is_ok(), !runs_hook);
-    stack.start(Component::Admission).await?;
+    assert!(write.await?);
     Ok(cut)
+}
+
+/// Runs the `preStop` script of the example for adopted servers.
+async fn run_hook(stack: &Stack) -> TestResult {
+    let example: serde_json::Value =
+        serde_saphyr::from_str(include_str!("../../../../../../k8s/examples/sidecar.yaml"))?;
+    let script = example.pointer("/spec/template/spec/containers/0/lifecycle/preStop/exec/command/2");
+    let script = script.and_then(|script| script.as_str()).ok_or("no hook")?;
+    let client = ExtractedTree::of(Part::Mysql)?.command("usr/bin/mysql")?.join("' '");
+    let password = stack.dir().join("fence-password");
+    std::fs::write(&password, &stack.lab().credentials().fence.password)?;
+    let mut hook = tokio::process::Command::new("sh");
+    hook.args(["-ec", &script.replace(" mysql ", &format!(" '{client}' "))]);
+    hook.args([stack.lab().site(IAD)?.socket.with_file_name("prestop"), password]);
+    assert!(hook.status().await?.success());
+    Ok(())
 }
 
 /// After the `preStop` hook the client gets an error, and the site rejoins.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_hook_keeps_a_shutdown_from_confirming_commits() -> TestResult {
     let stack = start_group(automatic("shutdown-hook")).await?;
-    let cut = shut_down_during_commit(&stack, true).await?;
+    // A handover would fence the server first.
+    stack.stop(Component::Admission).await?;
+    let (cut, write) = stall_commit(&stack).await?;
+    run_hook(&stack).await?;
+    stack.lab().stop(&mysqld(IAD)).await?;
+    assert!(!write.await?);
+    stack.start(Component::Admission).await?;
     stack.start(Component::TopologyManager).await?;
     wait_for_promotion(&stack, PDX).await?;
     drop(cut);
     stack.start_server(IAD).await?;
     assert_rejoined(&stack).await?;
+    Ok(stack.down().await?)
+}
+
+/// The client gets an error even if the sidecar does not answer the hook.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hook_needs_no_sidecar() -> TestResult {
+    let stack = start_group(with_long_lease(automatic("shutdown-alone"))).await?;
+    let (_cut, write) = stall_commit(&stack).await?;
+    stack.kill_sidecar(IAD).await?;
+    run_hook(&stack).await?;
+    stack.lab().stop(&mysqld(IAD)).await?;
+    assert!(!write.await?);
+    Ok(stack.down().await?)
+}
+
+/// In a partition the client gets an error even without the hook, because the sidecar kills the server in time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_shutdown_confirms_nothing() -> TestResult {
+    let stack = start_group(with_long_lease(automatic("shutdown-stuck"))).await?;
+    let (_cut, write) = stall_commit(&stack).await?;
+    stack.lab().stop(&mysqld(IAD)).await?;
+    assert!(!write.await?);
+    Ok(stack.down().await?)
+}
+
+/// A busy primary that is shut down without the hook is replaced while it is down, and no write is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_with_working_replicas_is_failed_over() -> TestResult {
+    let stack = start_group(automatic("shutdown-busy")).await?;
+    let ledger = stack.start_ledger().await?;
+    stack.wait_for_writes(&ledger, 20, SCENARIO_TIMEOUT).await?;
+    stack.lab().stop(&mysqld(IAD)).await?;
+    wait_for_promotion(&stack, PDX).await?;
+    stack.start_server(IAD).await?;
+    wait_until_redundant(&stack).await?;
+    crate::support::verify_ledger(&stack, ledger).await?;
     Ok(stack.down().await?)
 }
 
@@ -57,7 +115,8 @@ async fn a_failover_waits_for_a_commit_that_a_shutdown_confirms() -> TestResult 
     let stack = start_group(with_long_lease(automatic("shutdown-waits"))).await?;
     // A released lease would show the failover that the host is running.
     let no_release = stack.network()?.disturb_sidecar(IAD, LinkFault::Cut);
-    let cut = shut_down_during_commit(&stack, false).await?;
+    let cut = confirm_commit_by_shutdown(&stack).await?;
+    stack.resume_sidecar(IAD)?;
     let distance = stack.network()?.delay_admin_port(IAD, Duration::from_millis(120));
     stack.start(Component::TopologyManager).await?;
     let is_waiting = |group: &Group| {
@@ -83,12 +142,10 @@ async fn a_failover_waits_for_a_commit_that_a_shutdown_confirms() -> TestResult 
 /// If the sidecar is gone too, the former primary keeps the confirmed commit under either policy, and the status says why.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_a_shutdown_confirms_is_kept() -> TestResult {
-    for options in [
-        automatic("shutdown-manual").with_manual_rejoin(),
-        automatic("shutdown-plain"),
-    ] {
+    for policy in ["Manual", "Automatic"] {
+        let options = automatic("shutdown-kept").with_spec("replication", serde_json::json!({ "rejoin": policy }));
         let stack = start_group(with_long_lease(options)).await?;
-        let cut = shut_down_during_commit(&stack, false).await?;
+        let cut = confirm_commit_by_shutdown(&stack).await?;
         stack.kill_sidecar(IAD).await?;
         stack.start(Component::TopologyManager).await?;
         wait_for_promotion(&stack, PDX).await?;
