@@ -19,6 +19,7 @@ use bloodraven_types::{GroupKey, SiteName};
 use futures::channel::oneshot;
 use futures::stream::unfold;
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 use crate::config::SidecarConfig;
 use crate::lifecycle::PendingStop;
@@ -119,9 +120,9 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
     start_space_reports(context, Arc::clone(&ctx.server));
     let (latest_group, groups) = watch::channel(None);
-    let shutdown = start_shutdown_watch(context, Arc::clone(&ctx.server), groups.clone());
+    let (shutdown, exit) = start_shutdown_watch(context, Arc::clone(&ctx.server), groups.clone()).await;
     let (requests, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
-    let (served, cancel) = (credentials.clone(), context.cancel.clone());
+    let (served, cancel) = (credentials.clone(), exit.clone());
     let stop = PendingStop::default();
     let responder = RequestSender {
         requests,
@@ -154,9 +155,8 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let questions = unfold(questions, |mut questions| async move {
         questions.recv().await.map(|question| (question, questions))
     });
-    let cancel = context.cancel.clone();
     context.tasks.spawn_loop("holder", async move {
-        Box::pin(run_with_shutdown_grace(cancel.cancelled(), actor.run(questions, specs))).await;
+        Box::pin(run_with_shutdown_grace(exit.cancelled(), actor.run(questions, specs))).await;
         Ok::<(), BoxError>(())
     });
     Ok(())
@@ -193,12 +193,12 @@ fn start_purger(
     latest
 }
 
-/// Starts the task that handles a shutdown without a fence.
-fn start_shutdown_watch(
+/// Starts the task that handles a shutdown without a fence. The token is cancelled when the sidecar may stop responding.
+async fn start_shutdown_watch(
     context: &Context<SidecarConfig>,
     server: Arc<LocalServer>,
     groups: watch::Receiver<Option<Group>>,
-) -> ShutdownWatch {
+) -> (ShutdownWatch, CancellationToken) {
     let (own, cancel) = (&context.config.sidecar, context.cancel.clone());
     let watch = ShutdownWatch {
         server,
@@ -208,12 +208,19 @@ fn start_shutdown_watch(
         file: own.state_dir.join("unfenced-shutdown"),
         report: watch::Sender::default(),
     };
-    let running = watch.clone();
+    watch.load().await;
+    let exit = CancellationToken::new();
+    let (running, delay) = (watch.clone(), exit.clone().drop_guard());
     context.tasks.spawn_loop("shutdown-watch", async move {
-        Box::pin(run_with_shutdown_grace(cancel.cancelled(), running.run())).await;
+        let finished = async {
+            cancel.cancelled().await;
+            running.finish_report().await;
+            drop(delay);
+        };
+        Box::pin(run_with_shutdown_grace(finished, running.run())).await;
         Ok::<(), BoxError>(())
     });
-    watch
+    (watch, exit)
 }
 
 /// Serves the kubelet's endpoints, and answers the `preStop` command if mysqld's directory is shared. Returns the function to

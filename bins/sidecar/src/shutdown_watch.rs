@@ -1,11 +1,12 @@
-//! Handles a shutdown that bypassed the fence of [`crate::shutdown`]. The server is killed before it gives up waiting for
-//! replicas that are still connected. Without such replicas it confirms its commits at once, so a failover is told the last one.
+//! Handles a shutdown that bypassed the fence of [`crate::shutdown`]. A failover is told the server's last transaction, and waits
+//! for it. If no failover learns of the shutdown, the server is killed before it gives up waiting for its replicas.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::{durability, fitness};
+use bloodraven_failover::{durability, emergency, fitness};
 use bloodraven_mysql::{LocalServer, binlog};
 use bloodraven_ports::{LocalDatabase as _, LocalError};
 use bloodraven_types::SiteName;
@@ -13,11 +14,17 @@ use bloodraven_types::latest::{Group, UnfencedShutdown};
 use tokio::fs;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// mysqld gives its sessions 8 s to end. It then disconnects the replicas, which ends the wait for their acknowledgements.
 const KILL_DELAY: Duration = Duration::from_secs(6);
+/// By this time a shutdown has reached every session, so a server that still responds has only lost its socket file.
+const SESSION_KILL_DURATION: Duration = Duration::from_secs(1);
+/// Longer than the interval between two surveys, or two reads of the group.
+const REPORT_DURATION: Duration = Duration::from_secs(2);
+/// Within the default `shutdown-grace`.
+const MAX_EXIT_DELAY: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 pub(crate) struct ShutdownWatch {
@@ -39,22 +46,77 @@ impl ShutdownWatch {
         self.report.borrow().clone()
     }
 
-    /// Never returns.
-    pub(crate) async fn run(&self) {
+    /// Continues from the state of an earlier process, which may have missed a shutdown.
+    pub(crate) async fn load(&self) {
         if let Ok(stored) = fs::read(&self.file).await {
             self.report
                 .send_replace(Some(serde_json::from_slice(&stored).unwrap_or_default()));
         }
+        if fs::try_exists(self.writes_marker()).await.is_ok_and(|exists| exists) {
+            // A reboot removes the socket too, but after a crash the log is open.
+            let is_closed =
+                |index: &PathBuf| index.exists() && binlog::was_left_open(index).is_ok_and(|is_open| !is_open);
+            let is_running = self.server.running_pid().is_some();
+            self.server
+                .record_accepts_writes(is_running || self.binlog_index.as_ref().is_some_and(is_closed));
+        }
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(&self) {
+        tokio::join!(self.watch_server(), self.update_writes_marker());
+    }
+
+    /// Delays the sidecar's exit during a shutdown. A failover that has only the incomplete report would wait for the server.
+    pub(crate) async fn finish_report(&self) {
+        // The server may get its signal an instant later.
+        sleep(POLL_INTERVAL).await;
+        let is_needed = || self.may_commit() || self.is_awaited();
+        let finish = async {
+            while is_needed() {
+                sleep(REPORT_DURATION).await;
+            }
+            sleep(REPORT_DURATION).await;
+        };
+        if is_needed() && timeout(MAX_EXIT_DELAY, finish).await.is_err() {
+            tracing::warn!("exiting although a failover may still wait for the server's last transaction");
+        }
+    }
+
+    /// A file that exists while the server accepts writes.
+    fn writes_marker(&self) -> PathBuf {
+        self.file.with_file_name("accepts-writes")
+    }
+
+    async fn update_writes_marker(&self) {
+        let mut stored = None;
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let accepts = self.server.has_accepted_writes();
+            if stored != Some(accepts) {
+                let result = if accepts {
+                    fs::write(self.writes_marker(), "").await
+                } else {
+                    fs::remove_file(self.writes_marker()).await
+                };
+                let is_done = result.err().is_none_or(|error| error.kind() == ErrorKind::NotFound);
+                stored = is_done.then_some(accepts);
+            }
+        }
+    }
+
+    async fn watch_server(&self) {
         let mut index = self.binlog_index.clone();
         loop {
             sleep(POLL_INTERVAL).await;
             if self.has_new_shutdown() {
                 tracing::warn!("the primary was shut down without a fence");
                 // The disk may hang, and the kill must not wait for it.
-                tokio::spawn(self.clone().kill_if_stuck());
+                tokio::spawn(self.clone().kill_unless_awaited());
                 self.record(Some(UnfencedShutdown::default())).await;
-                self.server.forget_shutdown();
+                self.server.record_accepts_writes(false);
                 index.clone_from(&self.binlog_index);
+                sleep(SESSION_KILL_DURATION).await;
             }
             if let Err(error) = self.update_report(index.clone()).await {
                 tracing::warn!(%error, "cannot find the server's last transaction, so a failover waits for this server");
@@ -69,11 +131,18 @@ impl ShutdownWatch {
         is_semi_sync && self.server.is_stopping_unfenced()
     }
 
-    async fn kill_if_stuck(self) {
+    fn may_commit(&self) -> bool {
+        self.current().is_some_and(|shutdown| shutdown.last_gtid.is_none()) && self.server.running_pid().is_some()
+    }
+
+    fn is_awaited(&self) -> bool {
+        (self.groups.borrow().as_ref()).is_some_and(|group| emergency::waits_for_shutdown(group, &self.site))
+    }
+
+    async fn kill_unless_awaited(self) {
         let pid = self.server.running_pid();
         sleep(KILL_DELAY).await;
-        let may_commit = self.current().is_some_and(|shutdown| shutdown.last_gtid.is_none());
-        if may_commit && pid.is_some() && pid == self.server.running_pid() {
+        if self.may_commit() && !self.is_awaited() && pid == self.server.running_pid() {
             tracing::warn!("killing mysqld before its shutdown confirms commits that no replica has acknowledged");
             self.server.kill_process();
         }

@@ -105,7 +105,7 @@ impl LocalDatabase for LocalServer {
             })
         };
         let probe = read().map_err(LocalError::Unresponsive)?;
-        self.record_accepts_writes(probe.writable && !probe.offline_mode);
+        self.record_probe(&probe);
         Ok(probe)
     }
 

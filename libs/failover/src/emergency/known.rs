@@ -22,6 +22,12 @@ fn records_shutdown(candidates: &[CandidateStatus]) -> bool {
     details.any(|detail| detail.starts_with(SHUT_DOWN))
 }
 
+/// Whether an emergency failover has recorded that it must wait for the last transaction of this site's shutdown.
+pub fn waits_for_shutdown(group: &Group, site: &SiteName) -> bool {
+    let run = group.status.emergency.as_deref();
+    run.is_some_and(|run| run.is_live() && run.source_site.as_ref() == Some(site) && records_shutdown(&run.candidates))
+}
+
 /// Adds a shutdown that may have confirmed missing commits to the former primary's entry, so that it outlasts the sidecar that reported it.
 pub(super) fn with_shutdown(survey: &Survey<'_>, mut candidate: CandidateStatus) -> CandidateStatus {
     let run = survey.group.status.emergency.as_deref();

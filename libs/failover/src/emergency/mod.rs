@@ -41,7 +41,7 @@ pub use crate::ownership::claim::{check_claimed_emergency as check_claimed, has_
 pub use assessment::{errant_transactions, obstacle_to_promotion};
 pub use choice::{Choice, Selection, choose_target, describe_unpromotable, was_just_promoted};
 pub use choosing::{alternative_candidates, chosen_site};
-pub use known::has_errant_transactions;
+pub use known::{has_errant_transactions, waits_for_shutdown};
 pub use record::{IllegalInput, Input};
 pub use revoking::are_peers_confirmed_stopped;
 pub use starting::missing_lease_wait;

@@ -2,7 +2,7 @@
 //! primary is lost.
 
 use bloodraven_failover::durability::{CONFIRMED_BY_SHUTDOWN, ackers_to_stop, quorum, with_acker_listed};
-use bloodraven_failover::emergency::{Choice, choose_target};
+use bloodraven_failover::emergency::{Choice, choose_target, waits_for_shutdown};
 use bloodraven_failover::planned::spare_ackers::abandoned_target;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
@@ -144,6 +144,7 @@ fn the_last_transaction_ends_the_wait_for_a_shutdown() {
             assert_eq!(choose_site(&group, surveyed, None).is_err(), waits, "{last:?}");
             let candidates = choose_target(&group, surveyed, true, None).candidates;
             group.status.emergency.as_mut().unwrap().candidates = candidates;
+            assert_eq!(waits_for_shutdown(&group, &site(IAD)), waits, "{last:?}");
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bloodraven_ports::LocalProbe;
+
 use super::LocalServer;
 
 /// For an instant, a killed process looks like one that is shutting down.
@@ -26,17 +28,26 @@ impl LocalServer {
         state != WriteState::Refused && self.has_removed_socket().unwrap_or(state == WriteState::ShutDown)
     }
 
-    /// Makes [`Self::is_stopping_unfenced`] false until the next such shutdown.
-    pub fn forget_shutdown(&self) {
-        self.record_accepts_writes(false);
+    /// Whether a shutdown would count as unfenced.
+    pub fn has_accepted_writes(&self) -> bool {
+        *self.write_state() != WriteState::Refused
     }
 
-    pub(super) fn record_accepts_writes(&self, accepts: bool) {
+    /// Replaces what is known about the server's writes, until its next response.
+    pub fn record_accepts_writes(&self, accepts: bool) {
         *self.write_state() = if accepts {
             WriteState::Accepted
         } else {
             WriteState::Refused
         };
+    }
+
+    /// A server whose socket was deleted keeps responding, and must not count as shutting down again and again.
+    pub(super) fn record_probe(&self, probe: &LocalProbe) {
+        let accepts = probe.writable && !probe.offline_mode;
+        if !accepts || self.has_removed_socket() != Some(true) {
+            self.record_accepts_writes(accepts);
+        }
     }
 
     pub(super) fn record_missing_listener(&self) {

@@ -37,6 +37,15 @@ impl Stack {
             .map_err(|error| StackError::io("kill", Path::new(Component::Sidecar.name()), error.into()))
     }
 
+    /// Sends `SIGTERM` to a site's sidecar, and waits for its exit.
+    ///
+    /// # Errors
+    /// If the sidecar is not running, or does not exit cleanly.
+    pub async fn stop_sidecar(&self, site: &str) -> Result<(), StackError> {
+        let process = self.sidecar_slots().get_mut(site).and_then(|slot| slot.process.take());
+        process.ok_or_else(not_running)?.stop().await
+    }
+
     /// Starts a site's stopped sidecar. Does not wait for readiness, which depends on the server.
     ///
     /// # Errors

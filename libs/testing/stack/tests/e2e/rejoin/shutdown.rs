@@ -13,6 +13,11 @@ fn with_long_lease(options: StackOptions) -> StackOptions {
     options.with_spec("sidecar", serde_json::json!({ "leaseTimeout": "30s" }))
 }
 
+fn is_waiting(group: &Group) -> bool {
+    let run = group.status.emergency.as_deref();
+    run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::AckersSilent))
+}
+
 /// Leaves a commit waiting, with the topology manager stopped. The task returns whether the commit succeeded.
 async fn stall_commit(stack: &Stack) -> TestResult<(LinkHandle, JoinHandle<bool>)> {
     let (mut writer, mut root) = (application(stack, IAD).await?, stack.lab().mysql(IAD).await?);
@@ -95,14 +100,38 @@ async fn a_stuck_shutdown_confirms_nothing() -> TestResult {
     Ok(stack.down().await?)
 }
 
-/// A busy primary that is shut down without the hook is replaced while it is down, and no write is lost.
+/// A busy primary survives the deletion of its socket file.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_socket_is_no_shutdown() -> TestResult {
+    let stack = start_group(automatic("shutdown-socket")).await?;
+    let mut writer = application(&stack, IAD).await?;
+    std::fs::remove_file(&stack.lab().site(IAD)?.socket)?;
+    let is_writable = async || Ok(writer.query_drop(INCREMENT).await.is_ok());
+    assert_holds_for("writes", Duration::from_secs(9), is_writable).await
+}
+
+/// When a host stops a busy primary and then its sidecar, the primary is replaced while it is down, and no write is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_with_working_replicas_is_failed_over() -> TestResult {
     let stack = start_group(automatic("shutdown-busy")).await?;
     let ledger = stack.start_ledger().await?;
     stack.wait_for_writes(&ledger, 20, SCENARIO_TIMEOUT).await?;
-    stack.lab().stop(&mysqld(IAD)).await?;
+    let stop_sidecar = async {
+        let has_surveyed = |group: &Group| {
+            group
+                .status
+                .emergency
+                .as_ref()
+                .is_some_and(|run| !run.candidates.is_empty())
+        };
+        stack
+            .wait_until("the first survey", SCENARIO_TIMEOUT, has_surveyed)
+            .await?;
+        stack.stop_sidecar(IAD).await
+    };
+    tokio::try_join!(async { Ok(stack.lab().stop(&mysqld(IAD)).await?) }, stop_sidecar)?;
     wait_for_promotion(&stack, PDX).await?;
+    stack.start_sidecar(IAD)?;
     stack.start_server(IAD).await?;
     wait_until_redundant(&stack).await?;
     crate::support::verify_ledger(&stack, ledger).await?;
@@ -110,19 +139,22 @@ async fn a_shutdown_with_working_replicas_is_failed_over() -> TestResult {
 }
 
 /// Without the hook MySQL confirms the commit, so the failover waits for that server, however distant, and every site gets the row.
+/// A sidecar that starts after the shutdown is enough.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_waits_for_a_commit_that_a_shutdown_confirms() -> TestResult {
     let stack = start_group(with_long_lease(automatic("shutdown-waits"))).await?;
+    let cut = confirm_commit_by_shutdown(&stack).await?;
+    stack.kill_sidecar(IAD).await?;
+    stack.start_sidecar(IAD)?;
+    let has_noticed = async || {
+        let mut lines = stack.sidecar_logs(IAD).into_iter();
+        Ok(lines.find(|line| line.message.contains("shut down without a fence")))
+    };
+    eventually("the sidecar's report", SCENARIO_TIMEOUT, has_noticed).await?;
     // A released lease would show the failover that the host is running.
     let no_release = stack.network()?.disturb_sidecar(IAD, LinkFault::Cut);
-    let cut = confirm_commit_by_shutdown(&stack).await?;
-    stack.resume_sidecar(IAD)?;
     let distance = stack.network()?.delay_admin_port(IAD, Duration::from_millis(120));
     stack.start(Component::TopologyManager).await?;
-    let is_waiting = |group: &Group| {
-        let run = group.status.emergency.as_deref();
-        run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::AckersSilent))
-    };
     stack.wait_until("the wait", SCENARIO_TIMEOUT, is_waiting).await?;
     drop((distance, no_release));
     stack.kill_sidecar(IAD).await?;
