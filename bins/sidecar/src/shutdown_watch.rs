@@ -1,5 +1,5 @@
-//! Handles a shutdown that bypassed the fence of [`crate::shutdown`]. A failover is told the server's last transaction, and waits
-//! for it. If no failover learns of the shutdown, the server is killed before it gives up waiting for its replicas.
+//! Handles a shutdown that bypassed the fence of [`crate::shutdown`]. The sidecar reports the server's last GTID, and a failover
+//! waits until a replica has it. If no failover is waiting, the sidecar kills the server before it confirms unacknowledged commits.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
