@@ -128,20 +128,17 @@ fn possible_steps(state: &State, command: &Command) -> Vec<ActorStep> {
 }
 
 impl State {
-    fn key(&self) -> String {
-        let pending_facts: Vec<&String> = self.pending_facts.keys().collect();
+    fn group_key(&self) -> String {
         // No decision reads the history, and its times would multiply the states.
         let mut status = self.group.status.clone();
         status.history.clear();
         let status = serde_json::to_string(&status).unwrap();
-        format!(
-            "{status} {:?} {} {} {} {} {pending_facts:?}",
-            self.group.annotations,
-            self.group.spec.sites.len(),
-            self.now,
-            self.source_fenced,
-            self.target_open
-        )
+        format!("{status} {:?} {}", self.group.annotations, self.group.spec.sites.len())
+    }
+
+    fn key(&self, group_key: String) -> (String, i64, bool, bool, Vec<String>) {
+        let pending_facts = self.pending_facts.keys().cloned().collect();
+        (group_key, self.now, self.source_fenced, self.target_open, pending_facts)
     }
 
     /// Drops facts that the current phase rejects. A run never returns to an earlier phase, so they can never apply
@@ -282,6 +279,24 @@ impl State {
     }
 }
 
+/// Neighbouring states lead to the same few groups, and serialising them again would take half of the search's time.
+#[derive(Default)]
+struct RecentGroupKeys(VecDeque<(Group, String)>);
+
+impl RecentGroupKeys {
+    const CAPACITY: usize = 32;
+
+    fn of(&mut self, state: &State) -> String {
+        if let Some((_, key)) = self.0.iter().find(|(group, _)| *group == state.group) {
+            return key.clone();
+        }
+        let key = state.group_key();
+        self.0.push_front((state.group.clone(), key.clone()));
+        self.0.truncate(Self::CAPACITY);
+        key
+    }
+}
+
 /// Explores all traces and returns the number of states, and the outcomes and phases reached.
 fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<Phase>) {
     let mut world = cache.map_or_else(World::orders, World::with_cache);
@@ -293,9 +308,10 @@ fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<P
         target_open: false,
         pending_facts: BTreeMap::new(),
     };
-    let mut seen = BTreeSet::from([first.key()]);
+    let mut seen = BTreeSet::from([first.key(first.group_key())]);
     let mut open = VecDeque::from([first]);
     let (mut outcomes, mut phases) = (BTreeSet::new(), BTreeSet::new());
+    let mut group_keys = RecentGroupKeys::default();
     while let Some(state) = open.pop_front() {
         state.assert_invariants();
         assert!(state.does_terminate(), "a run that cannot end: {:?}", state.group.run());
@@ -305,7 +321,7 @@ fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<P
         // Most steps repeat a report or are ignored, and a comparison is much cheaper than a key.
         let changed = state.successors().into_iter().filter(|next| *next != state);
         for next in changed.map(State::without_stale_facts) {
-            if seen.insert(next.key()) {
+            if seen.insert(next.key(group_keys.of(&next))) {
                 open.push_back(next);
             }
         }
