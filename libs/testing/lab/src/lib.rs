@@ -81,7 +81,7 @@ pub use proxy::{SITE_LABEL, ServiceProxy};
 pub use servers::kube::{
     client as kube_client, is_ready as kube_is_ready, make_certificates as make_kube_certificates,
 };
-pub use servers::mysql_setup::{LocalServer, Source};
+pub use servers::mysql_setup::{LocalServer, Source, connect};
 pub use servers::s3::S3Node;
 pub use state::{Account, Credentials, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
 pub use status::{LabStatus, ProcessStatus};

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 const DEFAULT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The deadline and the interval of a polling loop. A check that is in progress is never interrupted.
 ///
@@ -119,9 +120,13 @@ pub async fn eventually<T>(
     limit: Duration,
     mut check: impl AsyncFnMut() -> Result<Option<T>, Box<dyn Error + Send + Sync>>,
 ) -> Result<T, Box<dyn Error + Send + Sync>> {
-    let wait = Wait::new(what, limit);
+    let mut wait = Wait::new(what, limit);
     loop {
-        match check().await {
+        let started = Instant::now();
+        let checked = check().await;
+        // A check that starts a program would otherwise occupy a core, and slow down what it waits for.
+        wait = wait.every(started.elapsed().clamp(DEFAULT_POLL_INTERVAL, MAX_POLL_INTERVAL));
+        match checked {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => wait.retry().await?,
             Err(error) => wait.retry_after(error).await?,

@@ -38,12 +38,21 @@ pub(crate) async fn connect_root(site: &str, socket: &Path) -> Result<Conn, LabE
         .user(Some("root"))
         .socket(Some(socket.display().to_string()))
         .into();
+    let connected = connect(&opts).await;
+    connected.map_err(|source| LabError::mysql(site, "connecting over the Unix socket", source))
+}
+
+/// Opens a session, and tries again if a drain or a fence kills it during the login.
+///
+/// # Errors
+/// The error of the last attempt.
+pub async fn connect(opts: &Opts) -> Result<Conn, mysql_async::Error> {
     let wait = Wait::new("a connection", RECONNECT_TIMEOUT).every(RECONNECT_INTERVAL);
     let mut connected = Conn::new(opts.clone()).await;
     while connected.as_ref().is_err_and(is_connection_closed) && wait.retry().await.is_ok() {
         connected = Conn::new(opts.clone()).await;
     }
-    connected.map_err(|source| LabError::mysql(site, "connecting over the Unix socket", source))
+    connected
 }
 
 /// Whether the server accepted the connection and then closed it. Fencing with `offline_mode` kills sessions that have

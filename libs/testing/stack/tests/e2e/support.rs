@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 
 use bloodraven_failover::deadlines;
 pub(crate) use bloodraven_stack::lab::eventually;
-use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState};
+use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState, connect};
 use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, LogLine, RunningLedger, Stack};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, SiteState, Timestamp};
+use k8s_openapi::api::core::v1;
+use kube::api::{Api, ListParams};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 use serde_json::Value;
@@ -29,8 +31,6 @@ const FENCE: &str = "SET GLOBAL super_read_only = ON";
 /// A Kubernetes Event.
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
-    /// Its reason.
-    pub(crate) reason: String,
     /// Its message.
     pub(crate) message: String,
     /// `Normal` or `Warning`.
@@ -332,18 +332,15 @@ pub(crate) async fn wait_for_site_state(stack: &Stack, site: &str, state: SiteSt
 
 /// Returns the Events that have the given reason.
 pub(crate) async fn events(stack: &Stack, reason: &str) -> TestResult<Vec<Event>> {
-    let output = stack.kubectl(["get", "events", "--output", "json"]).await?;
-    let list: Value = serde_json::from_slice(&output.stdout)?;
-    let text = |event: &Value, field: &str| event.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let items = list.get("items").and_then(Value::as_array).into_iter().flatten();
-    Ok(items
-        .map(|event| Event {
-            reason: text(event, "reason"),
-            message: text(event, "message"),
-            kind: text(event, "type"),
-        })
-        .filter(|event| event.reason == reason)
-        .collect())
+    let api: Api<v1::Event> = Api::default_namespaced(stack.lab().kube_client("admin").await?);
+    let list = api
+        .list(&ListParams::default().fields(&format!("reason={reason}")))
+        .await?;
+    let events = list.into_iter().map(|event| Event {
+        message: event.message.unwrap_or_default(),
+        kind: event.type_.unwrap_or_default(),
+    });
+    Ok(events.collect())
 }
 
 /// Waits for an Event with `reason` whose message contains `part`.
@@ -419,7 +416,7 @@ pub(crate) async fn verify_ledger(stack: &Stack, ledger: RunningLedger) -> TestR
 
 /// Opens an application session directly on a site, bypassing the Service.
 pub(crate) async fn application(stack: &Stack, site: &str) -> TestResult<Conn> {
-    Ok(Conn::new(stack.lab().mysql_opts(site, MysqlAccount::App)?).await?)
+    Ok(connect(&stack.lab().mysql_opts(site, MysqlAccount::App)?).await?)
 }
 
 /// The current wall-clock time.

@@ -17,7 +17,8 @@ async fn back_up(stack: &Stack) -> TestResult<Operation> {
 /// Tables that a clone would empty are refused by name, and a donor with a damaged page is replaced by another site.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_complete_copy_counts() -> TestResult {
-    let stack = start(options("bad-copy").with_backup(Storage::Directory)).await?;
+    // The last step commits while both replicas are down.
+    let stack = start(options("bad-copy").with_async().with_backup(Storage::Directory)).await?;
     as_root(
         &stack,
         IAD,

@@ -86,7 +86,8 @@ async fn a_pinned_session_delays_admission(stack: &Stack) -> TestResult {
     locker.query_drop("DO RELEASE_LOCK('job')").await?;
     long.query_drop("COMMIT").await?;
     assert_succeeded(&wait_for_run(stack, &asked, RUN_TIMEOUT).await?);
-    Ok(long.query_drop("INSERT INTO t VALUES (2)").await?)
+    let written = long.query_drop("INSERT INTO t VALUES (2)").await;
+    Ok(written.map_err(|error| format!("the session did not survive the failover: {error}"))?)
 }
 
 /// A client that always has a transaction open on one of two connections fails the fence by name, and gets no error.

@@ -1,5 +1,6 @@
 //! A group restores its own redundancy, and discards only what provably nobody needs.
 
+mod accounts;
 mod clones;
 mod errant;
 mod origins;
