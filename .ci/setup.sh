@@ -23,8 +23,6 @@ fi
 
 # Each crate is compiled once, so the state for incremental builds would only cost time.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-# A panic reports its location without debug information, which is linked into each of a hundred test binaries.
-export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_SIMULATION_DEBUG=false
 
 # Runs one step under a heading and prints its duration.
 step() {
