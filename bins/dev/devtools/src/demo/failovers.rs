@@ -23,11 +23,13 @@ use super::proxy::ProxiedWriters;
 use super::{emergency, output};
 
 /// How many writes are acknowledged before the first run and between two runs, so that each run meets steady traffic.
-pub(super) const WRITES_BETWEEN_RUNS: u64 = 400;
+pub(super) const WRITES_BETWEEN_RUNS: u64 = 200;
 /// The minimum total number of acknowledged writes.
 const MIN_TOTAL_WRITES: u64 = 2_500;
 /// The contended transactions per second, besides the inserts.
 const TRANSACTION_RATE: u32 = 50;
+/// The interval of each of the four writers. On two slow cores, more writes add replication lag to the outage.
+const WRITE_INTERVAL: Duration = Duration::from_millis(40);
 /// How long to wait for a run, which normally takes one or two seconds.
 pub(super) const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the next batch of writes.
@@ -65,6 +67,7 @@ pub(crate) async fn run_demo(
 async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome> {
     let ledger = Options {
         transaction_rate: TRANSACTION_RATE,
+        tick: WRITE_INTERVAL,
         ..stack.ledger_options()
     };
     let ledger = stack.start_ledger_with(&ledger).await?;
