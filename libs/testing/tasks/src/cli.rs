@@ -208,9 +208,12 @@ pub struct Test {
     /// main job, or all that match the filter.
     #[arg(long)]
     pub all: bool,
-    /// Add the adapters' tests on real servers, and this tenth of the full-stack tests, simulation runs and mutants.
+    /// Add this tenth of the tests on real servers, simulation runs and mutants.
     #[arg(long, value_name = "1..10", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=10))]
     pub part: Option<u64>,
+    /// Run the full-stack tests on a release build of the components.
+    #[arg(long, conflicts_with = "json")]
+    pub release: bool,
     /// Use `cargo test` even if cargo-nextest is installed.
     #[arg(long)]
     pub no_nextest: bool,

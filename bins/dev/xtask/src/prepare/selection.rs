@@ -33,6 +33,8 @@ pub(crate) enum Build {
     Ledger,
     /// The simulator, optimised.
     Simulator,
+    /// Every component, and the kubectl plugin.
+    Product,
     /// The devtools binary.
     Devtools,
     /// The devtools binary and the kubectl plugin.
@@ -62,6 +64,7 @@ impl Build {
             Self::Nothing => Vec::new(),
             Self::Simulator => vec!["--profile", "simulation", "--package", "bloodraven-sim"],
             Self::Generator | Self::Ledger | Self::Devtools => vec!["--bin", self.program()],
+            Self::Product => self.select_binaries(&[&DEMO_BINARIES]),
             Self::ClusterTest => self.select_binaries(&[&[DEVTOOLS], &PLUGIN_PROGRAMS]),
             Self::Demonstration => {
                 let programs = DEMO_BINARIES.iter().chain([&DEVTOOLS]);
@@ -96,7 +99,7 @@ impl Build {
         match self {
             Self::Nothing => "",
             Self::Generator => "bloodraven-generator",
-            Self::DemonstrationWithBackup => ARCHIVER,
+            Self::Product | Self::DemonstrationWithBackup => ARCHIVER,
             Self::Ledger => "bloodraven-ledger",
             Self::Simulator => "bloodraven-simulate",
             Self::Image | Self::DevImage => "bloodraven-compose",

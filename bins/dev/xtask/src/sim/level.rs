@@ -90,7 +90,7 @@ struct Mutants {
 
 /// Runs the level. Each mutant counts as one test, as do all seeds of one scenario kind.
 pub(crate) fn run(workspace: &Workspace, selection: Selection<'_>) -> anyhow::Result<Count> {
-    let Selection { filter, long } = selection;
+    let Selection { filter, long, .. } = selection;
     let mut count = Count::default();
     if filter.is_some() {
         return Ok(count);

@@ -19,7 +19,7 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     let names = stacks::select(workspace, level, selection)?;
     let mut own: Vec<&str> = vec![selection.filter.unwrap_or("--exact")];
     own.extend(names.iter().flatten().map(String::as_str));
-    let mut count = run_and_count(workspace, level, &arguments, &own)?;
+    let mut count = run_and_count(workspace, level, selection, &arguments, &own)?;
     let provided = provided(level);
     let possible: Vec<_> = count
         .skipped
@@ -28,19 +28,25 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     if !possible.is_empty() {
         let mut only = vec!["--ignored", "--exact"];
         only.extend(possible.iter().map(|(name, _)| name.as_str()));
-        count = count.plus(&run_and_count(workspace, level, &arguments, &only)?);
+        count = count.plus(&run_and_count(workspace, level, selection, &arguments, &only)?);
     }
     Ok(count)
 }
 
 /// Runs the targets and counts the results.
-fn run_and_count(workspace: &Workspace, level: Level, targets: &[String], own: &[&str]) -> anyhow::Result<Count> {
+fn run_and_count(
+    workspace: &Workspace,
+    level: Level,
+    selection: Selection<'_>,
+    targets: &[String],
+    own: &[&str],
+) -> anyhow::Result<Count> {
     let mut command = workspace.cargo(["test", "--workspace", "--no-fail-fast"]);
     command.args(targets).arg("--").args(own);
     if level == Level::Lab {
         command.arg("--test-threads=2");
     }
-    set_environment(workspace, &mut command);
+    set_environment(workspace, selection, &mut command);
     let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;
     let stdout = child.stdout.take().context("reading the output of cargo test")?;
     // Passing tests are not printed individually.

@@ -12,8 +12,10 @@ use bloodraven_tasks::Workspace;
 const MAX_REASON_CHARS: usize = 600;
 
 /// The path of the JUnit report.
-pub(crate) fn path(workspace: &Workspace) -> PathBuf {
-    workspace.programs().with_file_name("nextest/default/tests.xml")
+pub(crate) fn path(workspace: &Workspace, profile: &str) -> PathBuf {
+    workspace
+        .programs()
+        .with_file_name(format!("nextest/{profile}/tests.xml"))
 }
 
 /// Reads the last run's report. Returns `None` if there is none, such as when the tests do not compile.

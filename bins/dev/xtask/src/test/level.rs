@@ -15,6 +15,8 @@ pub(crate) struct Selection<'a> {
     /// A substring of the tests' names.
     pub(crate) filter: Option<&'a str>,
     pub(crate) long: LongTests,
+    /// The directory of the components to test.
+    pub(crate) programs: &'a Path,
 }
 
 /// The results of a level.

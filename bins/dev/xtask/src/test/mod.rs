@@ -73,23 +73,26 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         .filter(|level| options.level.is_empty() || options.level.contains(level))
         .collect();
     let on_servers = levels.contains(&Level::Lab);
-    if on_servers {
-        clear_situations(workspace)?;
-        prepare(workspace, &everything())?;
-    }
-    let nextest = !options.no_nextest && nextest::is_installed(workspace);
-    if !nextest {
-        println!("running the tests with cargo test, which is slower than cargo-nextest");
-    }
     let all = options.all || std::env::var_os(ALL_VARIABLE).is_some_and(|value| value == "1");
     let long = if all {
         LongTests::All
     } else {
         options.part.map_or(LongTests::None, LongTests::Part)
     };
+    let programs = if on_servers {
+        clear_situations(workspace)?;
+        prepare_programs(workspace, options.release)?
+    } else {
+        workspace.programs()
+    };
+    let nextest = !options.no_nextest && nextest::is_installed(workspace);
+    if !nextest {
+        println!("running the tests with cargo test, which is slower than cargo-nextest");
+    }
     let selection = Selection {
         filter: options.filter.as_deref(),
         long,
+        programs: &programs,
     };
     let mut counts = Vec::new();
     for level in levels {
@@ -113,19 +116,26 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
     Ok((counts, long))
 }
 
-/// The binaries and servers that the tests need.
-fn everything() -> Prerequisites<'static> {
-    Prerequisites {
+/// Installs the servers and builds the binaries. Returns the directory of the components to test.
+fn prepare_programs(workspace: &Workspace, release: bool) -> anyhow::Result<PathBuf> {
+    let mut needed = Prerequisites {
         what: "tests on real servers",
         parts: &Part::TESTED,
         build: Build::Everything,
         release: false,
+    };
+    let unoptimised = prepare(workspace, &needed)?;
+    if !release {
+        return Ok(unoptimised);
     }
+    // The tools and stand-ins stay unoptimised.
+    (needed.build, needed.release) = (Build::Product, true);
+    prepare(workspace, &needed)
 }
 
 /// Tells the tests where the binaries are, where their results go, and that they may share servers.
-fn set_environment(workspace: &Workspace, command: &mut Command) {
-    command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
+fn set_environment(workspace: &Workspace, selection: Selection<'_>, command: &mut Command) {
+    command.env("BLOODRAVEN_PROGRAMS", selection.programs);
     command.env(SITUATIONS_VARIABLE, results_dir(workspace));
     command.env("BLOODRAVEN_SHARE_SERVERS", "1");
 }

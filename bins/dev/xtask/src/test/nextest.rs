@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Level;
-use bloodraven_tasks::heartbeat::run_with_heartbeat;
+use bloodraven_tasks::heartbeat::{Heartbeat, run_with_heartbeat};
 use serde::Deserialize;
 
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
@@ -52,42 +52,46 @@ pub(crate) fn is_installed(workspace: &Workspace) -> bool {
 
 /// Runs the level's tests whose names contain `filter`. Without a filter, only the selected long tests run.
 pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
-    let filter = selection.filter;
     let mut expression = expression(level);
     if let Some(names) = stacks::select(workspace, level, selection)? {
         let names: Vec<String> = names.iter().map(|name| format!("test(={name})")).collect();
         expression = format!("{expression} & ({})", names.join(" + "));
     }
-    let command = |expression: &str| {
-        let mut command = nextest(workspace, "run", expression, filter);
-        // Use more threads than a small machine has CPUs: many tests mostly wait.
-        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        command.arg(format!("--test-threads={}", processors.max(3)));
-        // By default, each Go server would spin on all CPUs and collect garbage frequently.
-        let share = (processors / SERVER_TESTS).max(1);
-        command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
-        command
-    };
-    let mut count = run_and_count(workspace, command(&expression))?;
-    let provided = provided(level);
-    if !provided.is_empty() {
-        let named: Vec<String> = provided.iter().map(|prefix| format!("test({prefix})")).collect();
-        let only = format!("{expression} & ({})", named.join(" + "));
-        let mut command = nextest(workspace, "run", &only, filter);
-        command.args(["--run-ignored", "only"]);
-        count = count.plus(&run_and_count(workspace, command)?);
+    let skipped = ignored(workspace, level, &expression, selection)?;
+    // Ignored tests whose dependency is provided run beside the others.
+    for (test, _) in &skipped {
+        let (binary, name) = test.split_once(' ').context("a test without a binary")?;
+        expression = format!("{expression} & not (binary_id(={binary}) & test(={name}))");
     }
-    count.skipped = ignored(workspace, level, &expression, filter)?;
-    Ok(count)
+    let mut command = nextest(workspace, "run", &expression, selection);
+    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    // Use more threads than a small machine has CPUs: many tests mostly wait.
+    let threads = processors.max(3);
+    command.args(["--run-ignored=all", &format!("--test-threads={threads}")]);
+    // By default, each Go server would spin on all CPUs and collect garbage frequently.
+    let share = (processors / SERVER_TESTS).max(1);
+    command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
+    Ok(Count {
+        skipped,
+        ..run_and_count(workspace, level, command)?
+    })
 }
 
 /// Runs one nextest command and counts the results.
-fn run_and_count(workspace: &Workspace, mut command: Command) -> anyhow::Result<Count> {
-    command.args(["--no-fail-fast", "--no-tests=pass", "--status-level=slow"]);
-    let results = junit::path(workspace);
+fn run_and_count(workspace: &Workspace, level: Level, mut command: Command) -> anyhow::Result<Count> {
+    // Each profile has its own report.
+    let profile = if level == Level::Lab { "lab" } else { "default" };
+    command.args([
+        "--no-fail-fast",
+        "--no-tests=pass",
+        "--status-level=slow",
+        "--profile",
+        profile,
+    ]);
+    let results = junit::path(workspace, profile);
     // Remove any stale report from an earlier run.
     let _ = std::fs::remove_file(&results);
-    let status = run_with_heartbeat(command, "building and running tests").context("running cargo nextest")?;
+    let status = run_with_heartbeat(command, "running tests").context("running cargo nextest")?;
     let Some(count) = junit::read(&results)? else {
         bail!("nextest exited with {status} without writing a JUnit report");
     };
@@ -107,10 +111,10 @@ fn expression(level: Level) -> String {
     }
 }
 
-fn nextest(workspace: &Workspace, task: &str, expression: &str, filter: Option<&str>) -> Command {
+fn nextest(workspace: &Workspace, task: &str, expression: &str, selection: Selection<'_>) -> Command {
     let mut command = workspace.cargo(["nextest", task, "--workspace", "-E", expression]);
-    command.args(filter);
-    set_environment(workspace, &mut command);
+    command.args(selection.filter);
+    set_environment(workspace, selection, &mut command);
     command
 }
 
@@ -124,11 +128,12 @@ fn ignored(
     workspace: &Workspace,
     level: Level,
     expression: &str,
-    filter: Option<&str>,
+    selection: Selection<'_>,
 ) -> anyhow::Result<Vec<(String, String)>> {
-    let output = nextest(workspace, "list", expression, filter)
+    let _heartbeat = Heartbeat::begin("building tests");
+    let output = nextest(workspace, "list", expression, selection)
         .args(["--run-ignored", "only", "--message-format", "json"])
-        .stderr(Stdio::null())
+        .stderr(Stdio::inherit())
         .output()
         .context("listing tests")?;
     if !output.status.success() {
