@@ -33,8 +33,6 @@ pub(crate) enum Build {
     Ledger,
     /// The simulator, optimised.
     Simulator,
-    /// Every component, and the kubectl plugin.
-    Product,
     /// The devtools binary.
     Devtools,
     /// The devtools binary and the kubectl plugin.
@@ -51,7 +49,7 @@ pub(crate) enum Build {
     DevImage,
     /// The binaries that are released for this platform, statically linked.
     Release,
-    /// The same binaries in the test profile.
+    /// The same binaries, dynamically linked, for tests.
     DevRelease,
     /// Every binary that tests start. The simulator is excluded: it takes as long to build as half of the others.
     Everything,
@@ -64,7 +62,6 @@ impl Build {
             Self::Nothing => Vec::new(),
             Self::Simulator => vec!["--profile", "simulation", "--package", "bloodraven-sim"],
             Self::Generator | Self::Ledger | Self::Devtools => vec!["--bin", self.program()],
-            Self::Product => self.select_binaries(&[&DEMO_BINARIES]),
             Self::ClusterTest => self.select_binaries(&[&[DEVTOOLS], &PLUGIN_PROGRAMS]),
             Self::Demonstration => {
                 let programs = DEMO_BINARIES.iter().chain([&DEVTOOLS]);
@@ -99,7 +96,7 @@ impl Build {
         match self {
             Self::Nothing => "",
             Self::Generator => "bloodraven-generator",
-            Self::Product | Self::DemonstrationWithBackup => ARCHIVER,
+            Self::DemonstrationWithBackup => ARCHIVER,
             Self::Ledger => "bloodraven-ledger",
             Self::Simulator => "bloodraven-simulate",
             Self::Image | Self::DevImage => "bloodraven-compose",

@@ -129,7 +129,7 @@ fn prepare_programs(workspace: &Workspace, release: bool) -> anyhow::Result<Path
         return Ok(unoptimised);
     }
     // The tools and stand-ins stay unoptimised.
-    (needed.build, needed.release) = (Build::Product, true);
+    (needed.build, needed.release) = (Build::DevRelease, true);
     prepare(workspace, &needed)
 }
 
