@@ -13,8 +13,8 @@ use serde::Deserialize;
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
 use super::{junit, set_environment, stacks};
 
-/// The number of concurrent tests on real servers, as in `.config/nextest.toml`.
-const SERVER_TESTS: usize = 2;
+/// The number of concurrent full stacks, as in `.config/nextest.toml`.
+const STACKS: usize = 2;
 
 #[derive(Debug, Deserialize)]
 struct List {
@@ -65,11 +65,13 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     }
     let mut command = nextest(workspace, "run", &expression, selection);
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-    // Use more threads than a small machine has CPUs: many tests mostly wait.
-    let threads = processors.max(3);
-    command.args(["--run-ignored=all", &format!("--test-threads={threads}")]);
+    command.arg("--run-ignored=all");
+    if level != Level::Lab {
+        // Use more threads than a small machine has CPUs: many tests mostly wait.
+        command.arg(format!("--test-threads={}", processors.max(3)));
+    }
     // By default, each Go server would spin on all CPUs and collect garbage frequently.
-    let share = (processors / SERVER_TESTS).max(1);
+    let share = (processors / STACKS).max(1);
     command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
     Ok(Count {
         skipped,
@@ -167,6 +169,6 @@ mod tests {
             "{}",
             server_tests()
         );
-        assert!(config.contains(&format!("servers = {{ max-threads = {SERVER_TESTS} }}")));
+        assert!(config.contains(&format!("servers = {{ max-threads = {} }}", STACKS * 3)));
     }
 }
