@@ -6,12 +6,12 @@ use crate::{charts, helm, text};
 
 /// The path and the text of each page, with continued lines joined.
 fn pages() -> Vec<(PathBuf, String)> {
-    let guides = charts()
-        .join("../docs")
-        .read_dir()
-        .unwrap()
+    let guides = ["../docs", "../docs/reference"]
+        .into_iter()
+        .flat_map(|directory| charts().join(directory).read_dir().unwrap())
         .map(|entry| entry.unwrap().path());
-    let others = ["../../README.md", "../README.md", "../runbook.md"].map(|page| charts().join(page));
+    let others =
+        ["../../README.md", "../README.md", "../CHANGELOG.md", "../runbook.md"].map(|page| charts().join(page));
     let paths = guides
         .chain(others)
         .filter(|path| path.extension().is_some_and(|end| end == "md"));
@@ -53,7 +53,18 @@ fn every_upgrade_uses_the_values_file() {
 fn the_values_of_the_guides_render() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("values.yaml");
-    for page in ["maintenance.md", "settings.md", "volumes.md", "zones.md"] {
+    for page in [
+        "cache.md",
+        "durability.md",
+        "maintenance.md",
+        "proxy.md",
+        "rejoin.md",
+        "settings.md",
+        "sites.md",
+        "verify.md",
+        "volumes.md",
+        "zones.md",
+    ] {
         let guide = std::fs::read_to_string(charts().join("../docs").join(page)).unwrap();
         let (_, rest) = guide.split_once("```yaml\n").unwrap();
         std::fs::write(&file, rest.split_once("```").unwrap().0).unwrap();
