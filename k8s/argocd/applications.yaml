@@ -7,7 +7,7 @@
 #   }
 #   create mysql-controllers password replication-password
 #   create nats-users routes-password admission dragonfly-promoter fencer lag-watcher promoter publisher status-writer topology-manager kubectl-bloodraven
-#   create mysql-servers root-password fence-password app-password
+#   create mysql-servers root-password fence-password app-password proxy-password verify-password exporter-password
 #   create orders-accounts password replication-password
 #   kubectl -n shop label secret orders-accounts bloodraven.shipstream.io/credentials-for=orders
 #

@@ -1,10 +1,9 @@
-# For groups with spec.dns.rfc2136: lets the publisher read only the Secret that holds the key, here `orders-dns` in
-# `default`.
+# For groups with spec.dns.rfc2136: lets the publisher read only the Secret that holds the key, here `orders-dns`.
+# Apply it in the group's namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: bloodraven-publisher-dns-updates
-  namespace: default
 rules:
   - apiGroups: [""]
     resources: [secrets]
@@ -15,7 +14,6 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: bloodraven-publisher-dns-updates
-  namespace: default
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
