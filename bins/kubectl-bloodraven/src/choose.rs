@@ -4,6 +4,7 @@
 pub(crate) mod last_site;
 
 use anyhow::{Context as _, bail};
+use bloodraven_failover::durability;
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
@@ -25,6 +26,8 @@ pub(crate) struct Choice {
     pub(crate) run_id: RunId,
     /// A description of the data that would be lost.
     pub(crate) loss: String,
+    /// Set if the choice alone would not let applications write again.
+    pub(crate) warning: Option<String>,
 }
 
 impl Choice {
@@ -56,6 +59,9 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
                 return Ok(exit::NOT_STARTED);
             }
         };
+        if let Some(warning) = &choice.warning {
+            eprintln!("warning: {warning}");
+        }
         if !options.accept_loss {
             eprintln!("promoting {site} loses {}", choice.loss);
             eprintln!("to accept the loss, run: kubectl bloodraven choose {name} {site} --accept-loss");
@@ -119,9 +125,16 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
     } else {
         loss
     };
+    let warning = last_site::lacks_ackers(group, site).then(|| {
+        format!(
+            "commits on {site} will wait, because too few sites can acknowledge them; repair a site, or {}",
+            durability::async_advice(group)
+        )
+    });
     Ok(Choice {
         run_id: run.run_id,
         loss,
+        warning,
     })
 }
 
@@ -178,6 +191,8 @@ fn describe_extra_transactions(site: &CandidateStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use bloodraven_types::SiteState;
+    use bloodraven_types::enums::Durability;
     use serde_json::{Value, json};
 
     use super::*;
@@ -214,6 +229,18 @@ mod tests {
         run.candidates[0].detail = Some("it lacks 812 transactions".to_owned());
         let chosen = validate_choice(&group, &"pdx".into()).unwrap();
         assert!(chosen.loss.contains("it lacks 812 transactions"), "{}", chosen.loss);
+    }
+
+    /// A choice names the command that sets `Async` exactly if the new primary would lack acknowledgers.
+    #[test]
+    fn a_choice_warns_if_commits_would_wait() {
+        let warning = |group: &Group| validate_choice(group, &"pdx".into()).unwrap().warning;
+        let mut group = waiting_group("IncomparableCandidates");
+        assert_eq!(warning(&group), None);
+        group.spec.durability = Durability::SemiSync;
+        assert!(warning(&group).unwrap().contains(r#""durability":"Async""#));
+        group.status.sites[2].state = SiteState::ReadOnly;
+        assert_eq!(warning(&group), None);
     }
 
     /// An invalid choice is refused with a reason.

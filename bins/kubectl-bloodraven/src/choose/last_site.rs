@@ -133,7 +133,7 @@ pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
         patch.insert("sites".to_owned(), json!(spec.sites));
         effects.push(format!("the role of {site} becomes PrimaryCandidate"));
     }
-    if durability::wait_count(&spec).is_some_and(|needed| count_other_ackers(group, site) < needed as usize) {
+    if lacks_ackers(group, site) {
         spec.durability = Durability::Async;
         patch.insert("durability".to_owned(), json!(spec.durability));
         effects.push("spec.durability becomes Async, because too few sites are left to acknowledge commits".to_owned());
@@ -173,15 +173,16 @@ fn has_usable_data(group: &Group, site: &SiteName) -> bool {
     })
 }
 
-fn count_other_ackers(group: &Group, site: &SiteName) -> usize {
+/// Whether too few other sites could acknowledge the commits of `site`, judged by the status.
+pub(super) fn lacks_ackers(group: &Group, site: &SiteName) -> bool {
     let others = group
         .spec
         .sites
         .iter()
         .filter(|other| other.name != *site && has_usable_data(group, &other.name));
-    others
-        .filter(|other| durability::could_acknowledge(group, other, &fitness::recorded_problems(group, &other.name)))
-        .count()
+    let ackers = others
+        .filter(|other| durability::could_acknowledge(group, other, &fitness::recorded_problems(group, &other.name)));
+    durability::wait_count(&group.spec).is_some_and(|needed| ackers.count() < needed as usize)
 }
 
 fn describe_loss(group: &Group, site: &SiteName) -> String {

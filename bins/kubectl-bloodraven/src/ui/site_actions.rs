@@ -168,7 +168,10 @@ fn offer_choice(group: &Group, site: &SiteName) -> Option<Offer> {
         value: choice.annotation_value(site),
         report: format!("Chose {site}."),
     };
-    let effect =
-        format!("The emergency failover stops waiting and promotes {site}, if that site can be promoted at all.");
+    let warning = choice.warning.map(|warning| format!(" Warning: {warning}"));
+    let effect = format!(
+        "The emergency failover stops waiting and promotes {site}, if that site can be promoted at all.{}",
+        warning.unwrap_or_default()
+    );
     Some(Offer::new("Choose", effect, Some(choice.loss), change))
 }
