@@ -122,7 +122,8 @@ pub(crate) async fn as_root(stack: &Stack, site: &str, statements: &[&str]) -> T
     Ok(())
 }
 
-/// Runs statements as `root`, and retries them all if a component interferes between two of them.
+/// Runs statements as `root`, and retries them all if a component interferes between two of them. They must therefore
+/// be repeatable.
 pub(crate) async fn execute_with_retries(stack: &Stack, site: &str, statements: &[&str]) -> TestResult {
     let done = async || as_root(stack, site, statements).await.map(Some);
     eventually(&statements.join("; "), WAIT_TIMEOUT, done).await

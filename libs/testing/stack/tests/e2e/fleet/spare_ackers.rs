@@ -105,8 +105,8 @@ async fn the_spare_returns_under_a_claim() -> TestResult {
 async fn the_spare_returns_after_a_write_was_forced_on_the_target() -> TestResult {
     let stack = start(options("spare-forced").with_gates()).await?;
     let (asked, fence) = hold_with_moved_spare(&stack).await?;
-    let write =
-        "SET GLOBAL super_read_only = OFF; INSERT INTO app.orders (id) VALUES (1000); SET GLOBAL super_read_only = ON";
+    let write = "SET GLOBAL super_read_only = OFF; INSERT IGNORE INTO app.orders (id) VALUES (1000); \
+         SET GLOBAL super_read_only = ON";
     execute_with_retries(&stack, PDX, &[write]).await?;
     catch_up(&stack, ORD, PDX).await?;
     drop(fence);

@@ -258,7 +258,8 @@ async fn a_replica_donates_while_commits_hang() -> TestResult {
     prepare(&stack).await?;
     // Convergence does not restart a replica with errant transactions, so pdx cannot acknowledge until it is recloned.
     let errant = "SET GLOBAL gtid_purged = '+11111111-1111-1111-1111-111111111111:1'";
-    execute_with_retries(&stack, PDX, &[errant, "STOP REPLICA"]).await?;
+    as_root(&stack, PDX, &[errant]).await?;
+    execute_with_retries(&stack, PDX, &["STOP REPLICA"]).await?;
     wait_for_site(&stack, PDX, "diverged", |status| {
         status.divergent_gtid.is_some() && !status.replicating
     })

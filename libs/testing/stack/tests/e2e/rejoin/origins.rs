@@ -4,7 +4,7 @@ use super::rewinds::assert_saved_and_recloned;
 use super::*;
 
 const FILL: &str =
-    "INSERT INTO app.seeded WITH RECURSIVE n (id) AS (SELECT 1 UNION SELECT id + 1 FROM n WHERE id < 900) TABLE n";
+    "REPLACE INTO app.seeded WITH RECURSIVE n (id) AS (SELECT 1 UNION SELECT id + 1 FROM n WHERE id < 900) TABLE n";
 const ALTER: &str = "ALTER TABLE app.orders ADD late INT";
 
 /// Starts a group whose servers had a table before replication began. Only those in `filled` got its rows.

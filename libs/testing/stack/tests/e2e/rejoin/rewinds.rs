@@ -5,10 +5,12 @@ use bloodraven_ledger::Options;
 use super::*;
 
 /// What a fence does to a waiting commit.
-const KILL_AND_AWAIT_COMMIT: [&str; 3] = [
+const KILL_AND_AWAIT_COMMIT: [&str; 4] = [
     "KILL $",
     "SET GLOBAL rpl_semi_sync_source_enabled = OFF, GLOBAL rpl_semi_sync_source_enabled = ON",
     "SELECT * FROM app.orders FOR SHARE",
+    // InnoDB writes the commit record lazily. After a crash without it, the transaction is prepared, and can be rewound.
+    "FLUSH LOCAL ENGINE LOGS",
 ];
 
 /// Crashes in a row under contended updates need no command and lose nothing. `BLOODRAVEN_CRASHES` sets their number.
