@@ -26,7 +26,7 @@ pub(crate) struct Choice {
     pub(crate) run_id: RunId,
     /// A description of the data that would be lost.
     pub(crate) loss: String,
-    /// Set if the choice alone would not let applications write again.
+    /// Set if the choice alone may not let applications write again.
     pub(crate) warning: Option<String>,
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
     };
     let warning = last_site::lacks_ackers(group, site).then(|| {
         format!(
-            "commits on {site} will wait, because too few sites can acknowledge them; repair a site, or {}",
+            "commits on {site} may hang, because the status shows too few sites to acknowledge them; repair a site, or {}",
             durability::async_advice(group)
         )
     });
