@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::binary_logs::{self, Needs, Usage};
-use bloodraven_mysql::{BinaryLogs, LocalServer, PurgeBlocker};
+use bloodraven_mysql::{BinaryLogs, LocalServer, PurgeBlocker, PurgeSuspect};
 use bloodraven_ports::{Clock, LocalError};
 use bloodraven_types::SiteName;
 use bloodraven_types::latest::{BinaryLogReport, Group};
@@ -143,16 +143,15 @@ impl<C: Clock> Purger<C> {
     /// Kills sessions until this blocker is gone, and returns the next one.
     async fn force_purge(&self, blocker: PurgeBlocker, first_kept: &str) -> Result<Option<PurgeBlocker>, LocalError> {
         let mut suspects = self.server.find_purge_blockers(blocker).await?;
-        let mut batch_size = match blocker {
-            // Most of the suspects may be innocent.
-            PurgeBlocker::BackupLock => 1,
-            // A reader reconnects, so all of them must be gone at the same time.
-            PurgeBlocker::Reader => suspects.len(),
-        };
-        let mut kills = Ok(());
+        let (mut kills, mut limit) = (Ok(()), 1);
         loop {
+            let batch_size = match blocker {
+                PurgeBlocker::BackupLock => binary_logs::kill_batch_size(suspects.iter().map(|one| one.seconds), limit),
+                // A reader reconnects, so all of them must be gone at the same time.
+                PurgeBlocker::Reader => suspects.len(),
+            };
             let mut killed = Vec::new();
-            for id in suspects.drain(..batch_size.min(suspects.len())) {
+            for PurgeSuspect { id, .. } in suspects.drain(..batch_size) {
                 let outcome = self.server.kill_purge_blocker(id).await;
                 kills = kills.and(outcome.map(|()| killed.push(id)));
             }
@@ -167,7 +166,7 @@ impl<C: Clock> Purger<C> {
             if next != Some(blocker) || suspects.is_empty() {
                 return kills.map(|()| next);
             }
-            batch_size *= 2;
+            limit = batch_size * 2;
         }
     }
 

@@ -23,7 +23,7 @@ use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
 use tokio::sync::Mutex;
 
-pub use self::binary_logs::{BinaryLogs, PurgeBlocker, VolumeSpace};
+pub use self::binary_logs::{BinaryLogs, PurgeBlocker, PurgeSuspect, VolumeSpace};
 use self::shutdown::WriteState;
 use crate::connection::query;
 use crate::connector::client_tls;

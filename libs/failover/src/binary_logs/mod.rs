@@ -31,6 +31,14 @@ pub fn is_enabled(group: &Group) -> bool {
     spec.is_some_and(|spec| spec.auto_purge)
 }
 
+/// How many possible holders of a backup lock to kill before the purge is tried again, given their idle times in descending
+/// order. Most of them hold no lock, so a batch ends before the sessions that were used much more recently than its first.
+pub fn kill_batch_size(idle_seconds: impl IntoIterator<Item = u64>, limit: usize) -> usize {
+    let mut sessions = idle_seconds.into_iter().take(limit).peekable();
+    let longest = sessions.peek().copied().unwrap_or_default();
+    sessions.take_while(|seconds| *seconds >= longest.div_ceil(2)).count()
+}
+
 /// One server's logs and their volume. Sizes are in bytes.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {

@@ -1,7 +1,7 @@
 //! Which binary logs a sidecar purges, and what the status says about it.
 
 use bloodraven_failover::binary_logs::problems::{self, Reports, SiteReport};
-use bloodraven_failover::binary_logs::{Needs, Plan, Usage};
+use bloodraven_failover::binary_logs::{Needs, Plan, Usage, kill_batch_size};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::SiteState;
 use bloodraven_types::enums::RecoveryState;
@@ -207,4 +207,14 @@ proptest! {
             usage.free += usage.files.drain(..plan.purge).sum::<u64>();
         }
     }
+}
+
+/// The batch that reaches an idle lock holder spares the busy sessions after it, while a pool's sessions go together.
+#[test]
+fn a_batch_of_kills_spares_busier_sessions() {
+    assert_eq!(kill_batch_size([4, 1, 0, 0], 4), 1);
+    assert_eq!(kill_batch_size([1, 0], 4), 1);
+    assert_eq!(kill_batch_size([600, 590, 300, 4], 8), 3);
+    assert_eq!(kill_batch_size([0; 100], 8), 8);
+    assert_eq!(kill_batch_size([], 1), 0);
 }

@@ -56,6 +56,15 @@ pub enum PurgeBlocker {
     Reader,
 }
 
+/// A session that may prevent a purge.
+#[derive(Clone, Copy, Debug)]
+pub struct PurgeSuspect {
+    /// The connection ID.
+    pub id: u64,
+    /// How long the session has been in its current state.
+    pub seconds: u64,
+}
+
 impl LocalServer {
     /// Lists the logs.
     ///
@@ -181,17 +190,18 @@ impl LocalServer {
     ///
     /// # Errors
     /// When the server is unreachable, or the account lacks a privilege.
-    pub async fn find_purge_blockers(&self, blocker: PurgeBlocker) -> Result<Vec<u64>, LocalError> {
-        const LOCK_HOLDERS: &str = "SELECT t.processlist_id AS id FROM performance_schema.metadata_locks m \
+    pub async fn find_purge_blockers(&self, blocker: PurgeBlocker) -> Result<Vec<PurgeSuspect>, LocalError> {
+        const LOCK_HOLDERS: &str = "SELECT t.processlist_id AS id, 0 AS seconds FROM performance_schema.metadata_locks m \
              JOIN performance_schema.threads t ON t.thread_id = m.owner_thread_id WHERE m.object_type = 'BACKUP LOCK' \
              AND m.lock_type = 'SHARED' AND m.lock_status = 'GRANTED' AND t.processlist_id IS NOT NULL";
         // If locks were instrumented, this query would see its own. A backup tool leaves the session with its lock idle.
-        const POSSIBLE_HOLDERS: &str = "SELECT id FROM information_schema.processlist WHERE command IN ('Sleep', 'Query', 'Execute') \
+        const POSSIBLE_HOLDERS: &str = "SELECT id, GREATEST(time, 0) AS seconds FROM information_schema.processlist \
+             WHERE command IN ('Sleep', 'Query', 'Execute') \
              AND user NOT IN ('system user', SUBSTRING_INDEX(USER(), '@', 1)) AND NOT id <=> IS_USED_LOCK('bloodraven.guard') \
              AND NOT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE object_name = 'metadata_locks') \
              ORDER BY time DESC, id";
         // The server does not show which file a reader has open.
-        const BUSY_READERS: &str = "SELECT id FROM information_schema.processlist \
+        const BUSY_READERS: &str = "SELECT id, 0 AS seconds FROM information_schema.processlist \
              WHERE command LIKE 'Binlog Dump%' AND COALESCE(state, '') NOT LIKE '%has sent all%'";
         match blocker {
             PurgeBlocker::BackupLock => {
@@ -204,7 +214,7 @@ impl LocalServer {
                 for _ in 1..READER_SAMPLES {
                     tokio::time::sleep(READER_SAMPLE_INTERVAL).await;
                     let still_busy = self.list_sessions(BUSY_READERS).await?;
-                    busy.retain(|id| still_busy.contains(id));
+                    busy.retain(|reader| still_busy.iter().any(|other| other.id == reader.id));
                 }
                 Ok(busy)
             }
@@ -233,12 +243,17 @@ impl LocalServer {
         }
     }
 
-    async fn list_sessions(&self, query: &str) -> Result<Vec<u64>, LocalError> {
+    async fn list_sessions(&self, query: &str) -> Result<Vec<PurgeSuspect>, LocalError> {
         let answer = self
             .run_on_logs(query, "SELECT the sessions that block a purge")
             .await?;
-        let ids = rows(&answer, 0).iter().map(|row| column(row, "id"));
-        ids.collect::<Result<_, _>>().map_err(LocalError::Unresponsive)
+        let suspects = rows(&answer, 0).iter().map(|row| {
+            Ok(PurgeSuspect {
+                id: column(row, "id")?,
+                seconds: column(row, "seconds")?,
+            })
+        });
+        suspects.collect::<Result<_, _>>().map_err(LocalError::Unresponsive)
     }
 
     async fn run_on_logs(&self, text: &str, shown: &'static str) -> Result<ResultSets, LocalError> {
