@@ -2711,6 +2711,24 @@ spec:
                   - state
                   type: object
                 type: array
+              spareAckers:
+                description: >-
+                  The acknowledgers that a planned failover last chose to attach to its target
+                  before the fence.
+                properties:
+                  runID:
+                    description: The run.
+                    format: uuid
+                    type: string
+                  sites:
+                    description: The sites.
+                    items:
+                      description: The name of a site, from `spec.sites[].name`.
+                      type: string
+                    type: array
+                required:
+                - runID
+                type: object
               topologyGeneration:
                 description: >-
                   The number of times that the primary has changed. Deployment holds taken at an

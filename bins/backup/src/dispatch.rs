@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bloodraven_archive::{RequestStep, next_request_step, running_operation};
+use bloodraven_failover::restore::record::release_unused_claim;
 use bloodraven_ports::{Clock as _, GroupStore as _, StoreError};
 use bloodraven_types::backup::OperationKind;
 use bloodraven_types::latest::Group;
@@ -13,7 +14,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clients::Clients;
 use crate::job::JobRunner;
-use crate::restore::release_unused_claim;
 use crate::task::fingerprint;
 use crate::worker;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bloodraven_archive::can_cancel;
+use bloodraven_failover::restore::record::release_unused_claim;
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
 use bloodraven_types::GroupStatus;
@@ -15,7 +16,6 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::clients::Clients;
-use crate::restore::release_unused_claim;
 use crate::task::{find_running, fingerprint};
 use crate::worker::must_resume;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bloodraven_failover::status::availability::ranked_candidates;
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::EventReason;
@@ -47,7 +47,7 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
                 ));
             };
             // The request means "away from this primary", so it must not move a primary that has changed since.
-            let primary = published_primary(&group).map(ToString::to_string);
+            let primary = primary::published(&group).map(ToString::to_string);
             (best.to_string(), options.expect.clone().or(primary))
         }
     };

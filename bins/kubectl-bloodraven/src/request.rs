@@ -3,7 +3,7 @@
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::describe_unknown_site;
 use bloodraven_failover::status::availability::unavailability;
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
 use bloodraven_types::latest::Group;
@@ -97,7 +97,7 @@ pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) 
 /// Explains why the group has no site to promote.
 pub(crate) fn no_candidate_message(group: &Group) -> String {
     let advice = format!("see: kubectl bloodraven status {}", group.key.name);
-    let Some(primary) = published_primary(group) else {
+    let Some(primary) = primary::published(group) else {
         return format!("{} has no primary at the moment; {advice}", group.key);
     };
     let sites = group.spec.sites.iter();

@@ -14,8 +14,8 @@ use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::restore::is_replacing_data;
 use bloodraven_failover::status::readiness::{NEEDED_CONTROLLERS, reason};
-use bloodraven_failover::status::roles::published_primary;
 use bloodraven_failover::status::summary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::backup::OperationKind;
 use bloodraven_types::enums::RecoveryState;
@@ -98,7 +98,7 @@ pub(crate) fn verdict(group: &Group, liveness: &Liveness, now: Timestamp) -> Ver
     let is_exposed = failover.level == Level::Warning && (absent.is_some() || group.spec.write_lease.enabled);
     match (health.level, absent) {
         (Level::Healthy, None) if is_exposed && is_settling(group, now) => {
-            health = settling(published_primary(group).map_or("a site", |site| site.as_str()));
+            health = settling(primary::published(group).map_or("a site", |site| site.as_str()));
         }
         (Level::Healthy, _) if is_exposed => {
             health = Level::Warning.explained(
@@ -208,7 +208,7 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
     let degraded = condition(DEGRADED_CONDITION, "True");
     let is_unreachable = |site: &&SiteStatus| site.state == SiteState::Unreachable;
     let unreachable = || group.status.sites.iter().filter(is_unreachable);
-    let primary = published_primary(group).filter(|primary| unreachable().all(|site| site.name != primary.as_str()));
+    let primary = primary::published(group).filter(|primary| unreachable().all(|site| site.name != primary.as_str()));
     let Some(primary) = primary else {
         // Between the probes of the former and the new primary, `activeSite` is empty.
         if let ([only], true) = (writable_sites(group).as_slice(), is_settling(group, now)) {

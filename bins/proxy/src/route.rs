@@ -1,7 +1,7 @@
 //! Derives the proxy's route from its group, by the rule that also determines the pods' role labels.
 
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_kubernetes::GroupEvent;
 use bloodraven_mysql_proxy::{Primary, Proxy, Route};
 use bloodraven_ports::ServerAddress;
@@ -48,7 +48,7 @@ pub(crate) async fn follow(mut events: BoxStream<'static, GroupEvent>, routes: w
 }
 
 fn route_of(group: &Group) -> Option<Route> {
-    if let Some(site) = published_primary(group).and_then(|name| group.site(name)) {
+    if let Some(site) = primary::published(group).and_then(|name| group.site(name)) {
         return Some(Route::Primary(server_of(group, site)));
     }
     if group

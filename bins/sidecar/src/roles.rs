@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::lease::ServerState;
-use bloodraven_failover::status::roles::{published_primary, readable_sites};
+use bloodraven_failover::status::roles::readable_sites;
+use bloodraven_failover::view::primary;
 use bloodraven_service::{Failing, Health};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{ConfigDuration, MonotonicTime, SiteName};
@@ -81,7 +82,7 @@ impl Known {
 
     fn check_primary(&self, site: &SiteName) -> Result<(), String> {
         match self.group_without_lease() {
-            Some(group) if published_primary(group) == Some(site) => Ok(()),
+            Some(group) if primary::published(group) == Some(site) => Ok(()),
             Some(_) => Err(format!("{site} is not the group's primary")),
             None if is_ahead(self.primary_until) => Ok(()),
             None => Err(format!("{site} is not writable under the write lease")),

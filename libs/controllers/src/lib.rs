@@ -15,6 +15,8 @@ pub mod fencer;
 pub mod lag_watcher;
 pub mod promoter;
 pub mod publisher;
+pub mod replica;
+pub mod restore;
 pub mod sidecar;
 pub mod status_writer;
 pub mod topology_manager;

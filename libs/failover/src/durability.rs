@@ -20,7 +20,7 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::latest::Group;
-use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::observation::{SemiSyncSource, ServerObservation};
 use bloodraven_types::{GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
 use crate::fitness::{self, code};
@@ -106,6 +106,11 @@ pub fn needs_acker_despite_claim(group: &Group, primary: &SiteName) -> bool {
     wait_count(&group.spec).is_some()
         && matches!(claim::holder(group), Claim::Other { kind, .. } if kind != ClaimKind::Emergency)
         && fitness::has_problem(&fitness::recorded_problems(group, primary), code::COMMITS_BLOCKED)
+}
+
+/// Whether a primary's commits lack acknowledgements. It still counts a replica whose connection broke without notice.
+pub const fn is_starved(source: SemiSyncSource) -> bool {
+    source.enabled && (source.clients < source.wait_for || source.waiting > 0)
 }
 
 /// Whether a site that responds could replicate from a new primary and acknowledge its commits.

@@ -25,9 +25,11 @@ pub mod names;
 pub mod ownership;
 pub mod planned;
 pub mod repair;
+pub mod replica;
 pub mod restore;
 pub mod status;
 mod step;
+pub mod view;
 
 pub use bloodraven_types::Outcome;
 pub use planned::{Refusal, Settlement, commands, needs_holds, needs_ticks, step};

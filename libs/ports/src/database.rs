@@ -2,6 +2,8 @@
 
 mod address;
 mod error;
+mod role_lock;
+mod role_statements;
 mod values;
 
 use std::collections::BTreeMap;
@@ -21,8 +23,10 @@ use crate::proxy::RegisteredProxy;
 
 pub use address::{ReplicationSource, ServerAddress};
 pub use error::DatabaseError;
+pub use role_lock::{Authority, Locked, RoleKey, RoleLock};
+pub use role_statements::RoleStatements;
 pub use values::{
-    ApplicationSession, FenceReadBack, KillResult, KillScope, LockWait, RoleLockAcquired, SessionSnapshot,
+    ApplicationSession, FenceReadBack, KillResult, KillScope, LockWait, OutsideDonor, RoleLockAcquired, SessionSnapshot,
 };
 
 /// Opens sessions to servers.
@@ -54,12 +58,12 @@ pub trait Database: Clone + Send + Sync + 'static {
 ///
 /// A call named `a_and_b` normally takes one round trip, for steps that run during a write outage. If it fails, its
 /// first part may have taken effect, whatever the error. That is why no such call makes a server writable.
-///
-/// MySQL deletes the relay log when a channel is reset, or changed while both of its threads are stopped. A call that
-/// would delete unapplied transactions fails with [`DatabaseError::Refused`], unless it names them as expendable.
 pub trait DatabaseSession: Send + 'static {
     /// The address that the session is connected to.
     fn address(&self) -> &ServerAddress;
+
+    /// The statements that change the server's role or channel. Only [`Locked`] has the key.
+    fn role_statements(&mut self, key: RoleKey) -> &mut impl RoleStatements;
 
     /// Reads the current server state that decisions need.
     fn observe(&mut self) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
@@ -85,15 +89,6 @@ pub trait DatabaseSession: Send + 'static {
     /// Reads the state of the write lease's guard.
     fn read_guard_state(&mut self) -> impl Future<Output = Result<GuardObservation, DatabaseError>> + Send;
 
-    /// Takes the role lock, `GET_LOCK('bloodraven.authority')`, on this session. Another session that holds it is first
-    /// killed and verified gone (X-AUTH-01). The lock lasts as long as the session.
-    fn acquire_role_lock(&mut self) -> impl Future<Output = Result<RoleLockAcquired, DatabaseError>> + Send;
-
-    /// `acquire_role_lock`, then `observe`. Detects a hung session as quickly as `ping`.
-    fn acquire_role_lock_and_observe(
-        &mut self,
-    ) -> impl Future<Output = Result<(RoleLockAcquired, ServerObservation), DatabaseError>> + Send;
-
     /// Whether any session holds the role lock.
     fn is_role_lock_held(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
@@ -101,36 +96,6 @@ pub trait DatabaseSession: Send + 'static {
     fn protected_role_lock_holder(
         &mut self,
     ) -> impl Future<Output = Result<Option<ApplicationSession>, DatabaseError>> + Send;
-
-    /// Releases the role lock. Sends nothing if the session has already released it.
-    fn release_role_lock(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// `observe`, then `release_role_lock`.
-    fn observe_and_release_role_lock(
-        &mut self,
-    ) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
-
-    /// Sets `super_read_only=ON` under `lock_wait_timeout=1`. The caller must verify the result with `observe`.
-    fn set_super_read_only(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// `set_super_read_only`, `observe`, then `list_prepared_xa`.
-    fn fence_and_read_back(&mut self) -> impl Future<Output = Result<FenceReadBack, DatabaseError>> + Send;
-
-    /// Sets `super_read_only=OFF`, then `read_only=OFF`, then `offline_mode=OFF`, because a fence may have left the
-    /// server in offline mode. The result is not verified. Returns the application sessions that were open just
-    /// before, if the server can list them.
-    fn make_writable(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
-
-    /// Makes commits wait for `wait_count` acknowledgements, and only if that succeeds makes the server writable.
-    fn make_writable_with_acks(
-        &mut self,
-        wait_count: u32,
-    ) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send {
-        async move {
-            self.require_semi_sync_acks(wait_count).await?;
-            self.make_writable().await
-        }
-    }
 
     /// Lists application sessions, which excludes replication, the server's own threads and the controllers.
     fn application_sessions(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
@@ -186,9 +151,6 @@ pub trait DatabaseSession: Send + 'static {
     /// `SET GLOBAL event_scheduler = ON`. Refused on a server that was started with the scheduler `DISABLED`.
     fn start_event_scheduler(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Stops the applier and sets `SOURCE_DELAY`.
-    fn set_source_delay(&mut self, seconds: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
     /// The sessions that would block a fence: write statements that have run for at least `longer_than`, table and
     /// backup locks, and commits that wait for an acknowledgement.
     fn fence_blockers(
@@ -208,23 +170,6 @@ pub trait DatabaseSession: Send + 'static {
     /// Both sides of semi-sync replication.
     fn read_semi_sync(&mut self) -> impl Future<Output = Result<SemiSync, DatabaseError>> + Send;
 
-    /// Makes each commit wait until `wait_count` replicas have received it, before any client can see it and with no
-    /// fallback to asynchronous replication. Fails if the plugin is not loaded.
-    fn require_semi_sync_acks(&mut self, wait_count: u32) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Enables or disables the source side of semi-sync replication. Disabling it is the only way to end a wait for an
-    /// acknowledgement, because a killed session keeps waiting (report B19). The waiting commits are then acknowledged
-    /// to their clients, unless those were disconnected first. Does nothing if the plugin is not loaded.
-    fn set_semi_sync_source(&mut self, enabled: bool) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Enables or disables the replica side of semi-sync replication. Takes effect when the receiver restarts.
-    fn set_semi_sync_replica(&mut self, enabled: bool) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Fences a server whose commits wait for acknowledgements that will not arrive. One statement first disconnects
-    /// all unprivileged clients, so that those commits are not acknowledged to them. It then ends the waits, sets
-    /// `super_read_only`, and accepts connections again.
-    fn fence_with_unacknowledged_commits(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
     /// Waits on the server for up to `timeout` until it has executed the GTID set. Returns whether it has.
     fn wait_for_executed(
         &mut self,
@@ -239,22 +184,9 @@ pub trait DatabaseSession: Send + 'static {
         timeout: Duration,
     ) -> impl Future<Output = Result<(ServerUuid, String), DatabaseError>> + Send;
 
-    /// `STOP REPLICA` for all channels.
-    fn stop_replica(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
     /// Whether a running applier has not applied everything that was received. If the receiver is stopped, the applier
     /// may have only part of a transaction, and `STOP REPLICA` would wait a minute for the rest.
     fn has_unapplied_relay_log(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
-
-    /// Kills appliers that are waiting for more events. Fails if the account lacks `SYSTEM_USER`.
-    fn kill_waiting_appliers(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Gives a stopped receiver this source and the current credentials, and starts it. The applier keeps running, and
-    /// so the relay log is kept.
-    fn repoint_receiver(
-        &mut self,
-        source: &ReplicationSource,
-    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// The TLS settings of the connection to the source. `None` if there is no source (X-TLS-01).
     fn channel_tls(&mut self) -> impl Future<Output = Result<Option<ChannelTls>, DatabaseError>> + Send {
@@ -266,27 +198,6 @@ pub trait DatabaseSession: Send + 'static {
         async { Ok(None) }
     }
 
-    /// `RESET REPLICA ALL` for all channels.
-    fn reset_replica_all(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// `stop_replica`, `reset_replica_all`, `observe`, then `read_guard_state`.
-    fn detach_and_observe(
-        &mut self,
-    ) -> impl Future<Output = Result<(ServerObservation, GuardObservation), DatabaseError>> + Send;
-
-    /// Runs `CHANGE REPLICATION SOURCE TO` with GTID auto-positioning, without resetting metadata. The connection uses
-    /// the configured TLS settings, and is never less secure than before (X-TLS-01).
-    fn change_source(&mut self, source: &ReplicationSource) -> impl Future<Output = Result<(), DatabaseError>> + Send {
-        async { self.change_source_discarding(source, &GtidSet::new()).await }
-    }
-
-    /// Like `change_source`, for a relay log that may hold the unapplied transactions `expendable`, and no others.
-    fn change_source_discarding(
-        &mut self,
-        source: &ReplicationSource,
-        expendable: &GtidSet,
-    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
     /// Raises `max_connections` for `duration`, so that a full server accepts more connections. The server restores the
     /// limit even if the caller disappears. Refused while another session has raised it.
     fn raise_connection_limit(&mut self, duration: Duration) -> impl Future<Output = Result<(), DatabaseError>> + Send;
@@ -294,43 +205,14 @@ pub trait DatabaseSession: Send + 'static {
     /// The bytes written to the binary log since the server started. Zero without the Performance Schema.
     fn binlog_bytes_written(&mut self) -> impl Future<Output = Result<u64, DatabaseError>> + Send;
 
-    /// Starts the appliers to apply the relay log. With `drop_delay`, they ignore their configured delay. No received
-    /// transaction is discarded.
-    fn apply_relay_log(&mut self, drop_delay: bool) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// `STOP REPLICA IO_THREAD` for all channels, after which the replica neither receives nor acknowledges anything.
-    fn stop_receiver(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// `START REPLICA IO_THREAD`.
-    fn start_receiver(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// `START REPLICA`.
-    fn start_replica(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
     /// The Event Scheduler events that the account can see, excluding the guard's event.
     fn scheduled_events(&mut self) -> impl Future<Output = Result<Vec<ScheduledEvent>, DatabaseError>> + Send;
-
-    /// Enables an event on this server. It stays disabled on the replicas, like every replicated event.
-    fn enable_event(&mut self, event: &ScheduledEvent) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Lists the application tables. This is slow on a server with many tables.
     fn table_inventory(&mut self) -> impl Future<Output = Result<TableInventory, DatabaseError>> + Send;
 
     /// The bytes that the latest clone into this server has copied, and their estimated total. `None` without the clone plugin.
     fn clone_progress(&mut self) -> impl Future<Output = Result<Option<(u64, u64)>, DatabaseError>> + Send;
-
-    /// Prepares the server to receive a clone, for as long as this session lasts. A clone requires
-    /// `super_read_only=OFF`, so applications are locked out first and `read_only` stays ON. The server executes
-    /// [`GIVEN_UP`](bloodraven_types::reclone::GIVEN_UP), so that no controller treats its data as complete from then
-    /// on.
-    fn prepare_for_clone(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Replaces the server's data with a clone of the donor. The server then exits and its supervisor restarts it. The
-    /// clone continues even if the caller stops waiting or disconnects. An immediate response indicates an error.
-    fn clone_from(&mut self, donor: &ReplicationSource) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Sets `offline_mode=OFF`, so that applications and replicas can connect again.
-    fn disable_offline_mode(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Whether a proxy was registered on the server when this session last acquired the role lock. Sends nothing.
     fn had_proxies_at_role_lock(&self) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_bus::{Connection, NatsBus};
-use bloodraven_controllers::topology_manager::dry_run_requests::DryRunClient;
+use bloodraven_controllers::topology_manager::commands::dry_run_requests::DryRunClient;
 use bloodraven_kubernetes::{Client, KubernetesStore};
 use bloodraven_ports::{Bus, StoreError};
 use bloodraven_service::SystemClock;

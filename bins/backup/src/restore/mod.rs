@@ -11,8 +11,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_archive::{Owner, Point, Promotion, Verification};
 use bloodraven_bucket::Bucket;
-use bloodraven_failover::fitness;
+use bloodraven_controllers::restore::{install, release_if_unchanged};
 use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_failover::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::backup::{RestorePlan, RestoreRequest};
@@ -23,7 +24,7 @@ use bloodraven_types::{ConfigDuration, Timestamp};
 use futures::TryStreamExt as _;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::install::release_unused_claim;
+use self::install::PlannedBackup;
 use self::planning::Planned;
 use crate::clients::Clients;
 use crate::progress::Metered;
@@ -110,9 +111,9 @@ async fn read_earlier_objects(task: &Task, bucket: &Bucket, planned: &Planned) -
 
 pub(crate) async fn restore(task: &Task) -> Result<String> {
     // An earlier attempt may have fenced the primary, which must not stay fenced while the copy is rebuilt.
-    install::release_if_unchanged(task).await?;
+    release_if_unchanged(task).await?;
     let (bucket, planned) = Box::pin(plan(task)).await?;
-    Box::pin(install::install(task, &bucket, &planned.plan)).await?;
+    Box::pin(install(task, &PlannedBackup::new(task, &bucket, &planned.plan))).await?;
     Ok(format!("the group has {}", describe(&planned)))
 }
 
@@ -163,13 +164,7 @@ fn open_source(clients: &Clients, request: &RestoreRequest) -> Result<Bucket> {
 /// The primary's transactions or, if it does not respond, those that it last reported.
 async fn present_transactions(clients: &Clients, group: &Group) -> GtidSet {
     let live = async { Server::primary(clients, group).await?.state().await };
-    let reported = || {
-        fitness::status_of(group, &group.status.lineage.first()?.site)?
-            .gtid_executed
-            .as_ref()?
-            .parse()
-            .ok()
-    };
+    let reported = || recorded::executed(recorded::status_of(group, &primary::last_promoted(group)?.site)?);
     live.await
         .ok()
         .map(|state| state.executed)

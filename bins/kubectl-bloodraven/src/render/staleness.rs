@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_failover::fitness;
 use bloodraven_failover::status::history;
 use bloodraven_failover::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{SiteState, Timestamp};
@@ -52,7 +52,7 @@ pub(crate) fn describe_ended_lease(group: &Group, liveness: &Liveness, now: Time
     let lease = liveness.ended_lease.as_ref().filter(|_| !is_failing_over(group))?;
     // A primary that cannot reach the API server keeps accepting writes while its peers promise not to take over.
     let is_outdated = fitness::status_of(group, &lease.holder).is_some_and(|site| site.last_seen > Some(lease.time));
-    (published_primary(group) == Some(&lease.holder) && !is_outdated).then(|| {
+    (primary::published(group) == Some(&lease.holder) && !is_outdated).then(|| {
         format!(
             "the write lease of {} {} {}",
             lease.holder,

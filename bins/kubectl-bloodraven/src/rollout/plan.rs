@@ -6,7 +6,7 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::planned::{self, Refusal};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::status::availability::{is_caught_up, ranked_candidates, unavailability};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::group::ClaimKind;
@@ -114,7 +114,7 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
 
 /// Whether the site's pods are not restarted because it is paused. The primary is restarted even then.
 pub(super) fn is_left_out(group: &Group, site: &SiteName) -> bool {
-    fitness::is_paused(group, site) && published_primary(group) != Some(site)
+    fitness::is_paused(group, site) && primary::published(group) != Some(site)
 }
 
 /// Returns the primary if no failover is requested or in progress.
@@ -131,7 +131,7 @@ fn settled_primary(group: &Group) -> Result<&SiteName, Step> {
     if group.annotation(PLANNED_FAILOVER).is_some() || claim::live_run(group).is_some() {
         return Err(wait("a planned failover is pending or in progress"));
     }
-    let primary = published_primary(group).filter(|primary| group.status.active_site.as_ref() == Some(primary));
+    let primary = primary::published(group).filter(|primary| group.status.active_site.as_ref() == Some(primary));
     primary.ok_or_else(|| wait("the primary has not been confirmed"))
 }
 

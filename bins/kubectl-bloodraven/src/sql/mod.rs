@@ -8,7 +8,7 @@ mod script;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
 use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
@@ -111,7 +111,7 @@ impl Task<'_> {
     async fn attempt(&self) -> Result<SiteName, Failure> {
         let group = self.server.group(&self.options.group).await;
         let group = group.map_err(|error| Failure::Transient(format!("{error:#}")))?;
-        let site = published_primary(&group).and_then(|site| group.site(site));
+        let site = primary::published(&group).and_then(|site| group.site(site));
         let site = site.ok_or_else(|| Failure::Transient("the group has no primary".to_owned()))?;
         tokio::select! {
             applied = self.apply_on(&group, site) => applied.map(|()| site.name.clone()),
@@ -124,7 +124,7 @@ impl Task<'_> {
         loop {
             sleep(POLL_INTERVAL).await;
             if let Ok(group) = self.server.group(&self.options.group).await
-                && published_primary(&group).is_some_and(|primary| primary != site)
+                && primary::published(&group).is_some_and(|primary| primary != site)
             {
                 return Err(Failure::Transient(format!("{site} is no longer the primary")));
             }

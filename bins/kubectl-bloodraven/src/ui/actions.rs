@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{GroupKey, ObjectUid, SiteName};
@@ -136,7 +136,7 @@ async fn dry_run(server: &Server, name: &str, target: &str) -> anyhow::Result<Va
 fn promotion_request(group: &Group, source: &SiteName, target: &str) -> anyhow::Result<String> {
     let request = build_request(target, None, Some(source.as_str())).map_err(|problem| anyhow!(problem))?;
     match validate_request(group, &request) {
-        Decision::Submit { value, .. } if published_primary(group) == Some(source) => Ok(value),
+        Decision::Submit { value, .. } if primary::published(group) == Some(source) => Ok(value),
         Decision::Submit { .. } => bail!("{source} is no longer the primary; review the group and try again"),
         Decision::AlreadyActive => bail!("{target} is already the primary"),
         Decision::Invalid(problem) | Decision::Busy(problem) => bail!(problem),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::availability::is_caught_up;
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::enums::{ConvergenceState, RecoveryState};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::latest::Group;
@@ -47,7 +47,7 @@ pub(super) fn site(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Val
     if status.recovery_state == Some(RecoveryState::NeedsReclone) {
         parts.push(Level::Critical.badge("Needs a reclone"));
     }
-    let is_promoted = is_awaiting_probe(group, status) && published_primary(group) == Some(&spec.name);
+    let is_promoted = is_awaiting_probe(group, status) && primary::published(group) == Some(&spec.name);
     let link = status.source_host.as_ref().filter(|_| !is_promoted).map(|address| {
         let badge = if is_monitored {
             link(group, status, fault)
@@ -71,7 +71,7 @@ pub(super) fn site(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Val
 
 pub(super) fn state(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Badge {
     let (group, liveness) = (&seen.group, &seen.liveness);
-    let is_primary = published_primary(group) == Some(&spec.name);
+    let is_primary = primary::published(group) == Some(&spec.name);
     if is_primary && describe_ended_lease(group, liveness, now).is_some() {
         return Level::Critical.badge("No write lease");
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_failover::status::availability::{ranked_candidates, unavailability};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::RunSummary;
 use bloodraven_types::latest::Group;
@@ -48,7 +48,7 @@ pub(super) fn list(groups: &Groups, query: &Query, now: Timestamp) -> Value {
         *counts.entry(badge.level).or_default() += 1;
         let has_word = |word| {
             let primary = seen
-                .and_then(|seen| published_primary(&seen.group))
+                .and_then(|seen| primary::published(&seen.group))
                 .map_or("", |site| site.as_str());
             format!("{key} {primary} {}", badge.label).to_lowercase().contains(word)
         };
@@ -102,7 +102,7 @@ pub(super) fn group(seen: &GroupSnapshot, related: &RelatedView, now: Timestamp)
         "uid": group.uid,
         "health": verdict.health,
         "failover": verdict.failover,
-        "primary": published_primary(group),
+        "primary": primary::published(group),
         "durability": group.spec.durability,
         "dns": group.spec.dns.as_ref().map(|dns| &dns.hostname),
         "schedule": crate::schedule::describe(group),
@@ -137,7 +137,7 @@ fn candidates(group: &Group) -> Vec<Value> {
     if bloodraven_failover::restore::is_replacing_data(group) {
         return Vec::new();
     }
-    let (ranked, primary) = (ranked_candidates(group), published_primary(group));
+    let (ranked, primary) = (ranked_candidates(group), primary::published(group));
     let sites = group
         .spec
         .sites

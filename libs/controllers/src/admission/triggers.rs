@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::hold::is_revoked;
 use bloodraven_failover::planned::triggers;
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, GroupStore, SitePod, StoreError};
 use bloodraven_types::latest::Group;
 use bloodraven_types::pods::is_mysql_pod;
@@ -67,7 +67,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
         self.backoffs.retain(|_, backoff| backoff.until > now);
         for group in groups.values() {
             let backoff = self.backoffs.get(&group.key);
-            if backoff.is_none_or(|backoff| backoff.primary.as_ref() != published_primary(group)) {
+            if backoff.is_none_or(|backoff| backoff.primary.as_ref() != primary::published(group)) {
                 self.write_if_due(group).await;
             }
         }
@@ -113,7 +113,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
 
     fn back_off(&mut self, group: &Group) {
         let until = self.clock.monotonic() + RETRY_INTERVAL;
-        let primary = published_primary(group).cloned();
+        let primary = primary::published(group).cloned();
         self.backoffs.insert(group.key.clone(), Backoff { until, primary });
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bloodraven_failover::checks::blocker_wait::BlockerWait;
 use bloodraven_failover::checks::lag::LagWatch;
 use bloodraven_failover::checks::waits::AdmissionWait;
-use bloodraven_types::{RunId, SiteName};
+use bloodraven_types::RunId;
 
 /// More runs than one process ever waits for at once.
 const MAX_RUNS: usize = 256;
@@ -30,8 +30,6 @@ pub struct AdmissionState {
     pub cache_wait: Option<Duration>,
     /// Whether this process has tried to attach acknowledgers to the target.
     pub has_tried_spares: bool,
-    /// The acknowledgers that it has attached.
-    pub moved_spares: Vec<SiteName>,
     /// The wait that this process reported last.
     pub last_reported: Option<AdmissionWait>,
     /// Held during a probe, so that a command waits for the previous command's probe. Concurrent probes would make slow

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
-use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Ports};
+use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
 use bloodraven_types::SiteName;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::latest::Group;
@@ -85,7 +85,7 @@ impl ApplierLocks {
 pub(crate) async fn force_change<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     change: ApplierChange,
 ) -> Result<(), DatabaseError> {
     let mut locks = ApplierLocks::default();
@@ -103,7 +103,7 @@ pub(crate) async fn force_change<P: Ports>(
         if !is_locked || ctx.clock.monotonic() >= obstacle.grace_end() + REMOVAL_TIMEOUT {
             return outcome;
         }
-        let suspects = backup_lock_holders(session).await?;
+        let suspects = backup_lock_holders(&mut **session).await?;
         if let Some(detail) = kills.remove(ctx, group, session, &mut obstacle, suspects).await? {
             tracing::warn!(group = %group.key, site = %session.address().site, detail, "a backup lock blocks the emergency failover");
             return outcome;
@@ -116,7 +116,7 @@ pub(crate) async fn force_change<P: Ports>(
 pub(crate) async fn apply_relay_log<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     drop_delay: bool,
 ) -> Result<(), DatabaseError> {
     if drop_delay {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::kills::{KillReason, Obstacle};
-use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Ports};
+use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::latest::Group;
 
@@ -67,7 +67,7 @@ impl ClearedBlockers {
         &mut self,
         ctx: &StepContext<P>,
         group: &Group,
-        session: &mut P::Session,
+        session: &mut Locked<P::Session>,
     ) -> Result<(), DatabaseError> {
         match session.set_super_read_only().await {
             Err(refused @ DatabaseError::Refused { .. }) => {
@@ -82,7 +82,7 @@ impl ClearedBlockers {
         &mut self,
         ctx: &StepContext<P>,
         group: &Group,
-        session: &mut P::Session,
+        session: &mut Locked<P::Session>,
         refused: DatabaseError,
     ) -> Result<(), DatabaseError> {
         if ctx.clock.monotonic() < self.grace_end() {

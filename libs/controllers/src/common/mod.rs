@@ -24,6 +24,7 @@ pub mod restarts;
 pub(crate) mod role;
 pub mod role_lock;
 pub mod sessions;
+pub(crate) mod site_session;
 pub mod step_context;
 pub(crate) mod stop_receiver;
 pub mod time;

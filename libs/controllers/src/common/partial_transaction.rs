@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::executed_or_received;
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ReplicationSource, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ReplicationSource, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::latest::Group;
 
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(30);
 /// The receiver stays connected. `STOP REPLICA` stops the applier first, so an applier in the middle of a transaction
 /// still gets the rest.
 pub(crate) async fn drop_partial_transaction<S: DatabaseSession>(
-    session: &mut S,
+    session: &mut Locked<S>,
     clock: &impl Clock,
     others: impl Future<Output = Vec<ReplicationSource>>,
 ) -> Result<(), DatabaseError> {
@@ -63,7 +63,7 @@ pub(crate) async fn drop_partial_transaction<S: DatabaseSession>(
 
 /// Whether the applier is still waiting for the rest of a transaction after `limit`.
 async fn is_still_waiting_after<S: DatabaseSession>(
-    session: &mut S,
+    session: &mut Locked<S>,
     clock: &impl Clock,
     limit: Duration,
 ) -> Result<bool, DatabaseError> {
@@ -79,7 +79,10 @@ async fn is_still_waiting_after<S: DatabaseSession>(
 
 /// Whether the receiver stays connected to its new source. This takes two polls, because a source that refuses the
 /// request has disconnected by the second.
-async fn is_receiver_connected<S: DatabaseSession>(session: &mut S, clock: &impl Clock) -> Result<bool, DatabaseError> {
+async fn is_receiver_connected<S: DatabaseSession>(
+    session: &mut Locked<S>,
+    clock: &impl Clock,
+) -> Result<bool, DatabaseError> {
     let end = clock.monotonic().saturating_add(CONNECT_TIMEOUT);
     let mut was_connected = false;
     while clock.monotonic() < end {

@@ -1,10 +1,7 @@
-//! Stops a replica for an emergency failover, or starts one in the order that `spec.durability` requires.
-//!
-//! A server that becomes a replica disables the source side of semi-sync, because no site acknowledges its applier's
-//! commits. Disabling takes a second, so the receiver is started first.
+//! Prepares the replication threads of a site for an emergency failover.
 
 use bloodraven_failover::durability;
-use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, ReplicationSource, ServerObservation};
+use bloodraven_ports::{DatabaseError, DatabaseSession, Locked, Ports, ReplicationSource, ServerObservation};
 use bloodraven_types::latest::Group;
 
 use crate::common::applier_locks::{self, ApplierChange};
@@ -15,7 +12,7 @@ use crate::common::step_context::StepContext;
 pub(crate) async fn stop_for_emergency<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     others: impl Future<Output = Vec<ReplicationSource>>,
 ) -> Result<(), DatabaseError> {
     drop_partial_transaction(session, &ctx.clock, others).await?;
@@ -25,7 +22,7 @@ pub(crate) async fn stop_for_emergency<P: Ports>(
 /// Disables the source side of semi-sync on a fenced server that must apply transactions in an emergency failover. A former
 /// primary still has it enabled, and its applier would wait for acknowledgements. The promotion enables it again.
 pub(crate) async fn let_applier_commit<S: DatabaseSession>(
-    session: &mut S,
+    session: &mut Locked<S>,
     group: &Group,
     server: &ServerObservation,
 ) -> Result<(), DatabaseError> {
@@ -33,30 +30,4 @@ pub(crate) async fn let_applier_commit<S: DatabaseSession>(
         session.set_semi_sync_source(false).await?;
     }
     Ok(())
-}
-
-/// Enables semi-sync acknowledgements, from the next connection on, if the replica is recorded as an acknowledger.
-pub(crate) async fn enable_acknowledgements<S: DatabaseSession>(
-    session: &mut S,
-    group: &Group,
-) -> Result<(), DatabaseError> {
-    let site = &session.address().site;
-    let is_acker = group
-        .site(site)
-        .is_some_and(|site| durability::is_acker(&group.spec, site));
-    if is_acker && durability::is_listed_acker(group, site) {
-        session.set_semi_sync_replica(true).await?;
-    }
-    Ok(())
-}
-
-/// Starts both threads of a replica whose source has just been set. An acknowledger sends acknowledgements from the
-/// start.
-pub(crate) async fn start_replica<S: DatabaseSession>(session: &mut S, group: &Group) -> Result<(), DatabaseError> {
-    if durability::wait_count(&group.spec).is_some() {
-        enable_acknowledgements(session, group).await?;
-        session.start_receiver().await?;
-        session.set_semi_sync_source(false).await?;
-    }
-    session.start_replica().await
 }

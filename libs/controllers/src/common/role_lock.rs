@@ -1,29 +1,20 @@
-//! The role lock: a pinned session holds the server's lock, and the claim is read uncached while it is held.
-//!
-//! Once this session holds the lock, the previous holder can no longer act on the server. The claim as read at that
-//! point therefore stays valid for as long as the session lasts.
-
-use std::time::Duration;
+//! Takes the role lock under the authority of a run, or of a condition on the group.
 
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{
-    Clock, DatabaseError, DatabaseSession, Ports, RoleLockAcquired, ServerAddress, ServerObservation,
+    Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, RoleLock, ServerAddress,
+    ServerObservation, StoreError,
 };
 use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, RunRef, SiteName, Timestamp};
+use bloodraven_types::{Fact, GroupKey, RunRef, SiteName, Timestamp};
 
 use crate::common::lease::GrantError;
 use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, Refused, StepContext};
 
-/// How long routine work waits for the role lock's holder. The promoter needs about two seconds to attach a distant
-/// replica.
-const HOLDER_GRACE_PERIOD: Duration = Duration::from_secs(3);
-const HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// A pinned session that holds the role lock, and the group as read under that lock.
 pub struct LockedSession<P: Ports> {
     /// The session.
-    pub session: P::Session,
+    pub session: Locked<P::Session>,
     /// The group, whose claim was verified under the lock.
     pub group: Group,
 }
@@ -73,7 +64,77 @@ impl From<Fact> for StepError {
     }
 }
 
+/// The authority of a run's command: the claim under which it was issued.
+struct RunClaim<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
+    about: &'a RunRef,
+    deadline: Timestamp,
+    cancel: &'a CancelFlag,
+}
+
+impl<P: Ports> Authority for RunClaim<'_, P> {
+    type Error = Refused;
+
+    async fn confirm(&self) -> Result<Group, Refused> {
+        self.ctx
+            .read_claimed_group(self.about, self.deadline, self.cancel)
+            .await
+    }
+}
+
+impl<P: Ports> RunClaim<'_, P> {
+    async fn confirm_lock(
+        &self,
+        lock: RoleLock<P::Session>,
+        address: ServerAddress,
+    ) -> Result<LockedSession<P>, StepError> {
+        if let Some(ended) = lock.killed_holder() {
+            tracing::warn!(%address, session = ended, "killed the session of the previous role lock holder");
+        }
+        let (session, group) = lock.confirm(self).await?;
+        if address_of(&group, &address.site)? != address {
+            let detail = "the site's address changed while taking the role lock".to_owned();
+            return Err(StepError::Server(DatabaseError::Unreachable {
+                site: address.site,
+                detail,
+            }));
+        }
+        Ok(LockedSession { session, group })
+    }
+}
+
+/// An authority that lasts while the group passes a check.
+pub(crate) struct GroupCheck<'a, S, F> {
+    store: &'a S,
+    key: &'a GroupKey,
+    check: F,
+}
+
+impl<S: GroupStore, F: Fn(&Group) -> Result<(), E> + Sync, E: From<StoreError> + Send> Authority
+    for GroupCheck<'_, S, F>
+{
+    type Error = E;
+
+    async fn confirm(&self) -> Result<Group, E> {
+        let group = self.store.get(self.key).await?;
+        (self.check)(&group).map(|()| group)
+    }
+}
+
 impl<P: Ports> StepContext<P> {
+    /// The authority to change the group's servers for as long as `check` passes.
+    pub(crate) const fn authority<'a, F: Fn(&Group) -> Result<(), E>, E>(
+        &'a self,
+        key: &'a GroupKey,
+        check: F,
+    ) -> GroupCheck<'a, P::Store, F> {
+        GroupCheck {
+            store: &self.store,
+            key,
+            check,
+        }
+    }
+
     /// Takes the role lock on a site's server for the run (X-AUTH-01, PF-CLM-04).
     ///
     /// # Errors
@@ -85,12 +146,15 @@ impl<P: Ports> StepContext<P> {
         deadline: Timestamp,
         cancel: &CancelFlag,
     ) -> Result<LockedSession<P>, StepError> {
-        let group = self.read_claimed_group(about, deadline, cancel).await?;
-        let address = address_of(&group, site)?;
-        let mut session = self.sessions.take_verified(&address).await?;
-        let taken = session.acquire_role_lock().await?;
-        self.verify_claim_under_lock(session, taken, about, deadline, cancel)
-            .await
+        let claim = RunClaim {
+            ctx: self,
+            about,
+            deadline,
+            cancel,
+        };
+        let address = address_of(&claim.confirm().await?, site)?;
+        let lock = RoleLock::acquire(self.sessions.take_verified(&address).await?).await?;
+        claim.confirm_lock(lock, address).await
     }
 
     /// Like [`Self::acquire_role_lock`], and reads the server's state under the lock. On an idle session, that takes one
@@ -105,29 +169,31 @@ impl<P: Ports> StepContext<P> {
         deadline: Timestamp,
         cancel: &CancelFlag,
     ) -> Result<(LockedSession<P>, ServerObservation), StepError> {
-        let group = self.read_claimed_group(about, deadline, cancel).await?;
-        let address = address_of(&group, site)?;
+        let claim = RunClaim {
+            ctx: self,
+            about,
+            deadline,
+            cancel,
+        };
+        let address = address_of(&claim.confirm().await?, site)?;
         let mut on_idle = None;
-        if let Some(mut session) = self.sessions.pop_idle(&address) {
-            match session.acquire_role_lock_and_observe().await {
-                Ok((taken, observed)) => on_idle = Some((session, taken, Some(observed))),
+        if let Some(session) = self.sessions.pop_idle(&address) {
+            match RoleLock::acquire_and_observe(session).await {
+                Ok((lock, observed)) => on_idle = Some((lock, Some(observed))),
                 // The session was dropped or hangs, which says nothing about the server.
                 Err(error) if error.is_unresponsive() => self.sessions.drop_idle(&address),
                 Err(error) => return Err(error.into()),
             }
         }
-        let (session, taken, observed) = match on_idle {
+        let (lock, observed) = match on_idle {
             Some(locked) => locked,
-            None => {
-                let mut session = self.sessions.take_verified(&address).await?;
-                let taken = session.acquire_role_lock().await?;
-                (session, taken, None)
-            }
+            None => (
+                RoleLock::acquire(self.sessions.take_verified(&address).await?).await?,
+                None,
+            ),
         };
         let began = self.clock.monotonic();
-        let mut locked = self
-            .verify_claim_under_lock(session, taken, about, deadline, cancel)
-            .await?;
+        let mut locked = claim.confirm_lock(lock, address).await?;
         // The lock does not keep administrators and sidecars from changing the server during a slow read of the claim.
         let observed = match observed.filter(|_| self.clock.monotonic().saturating_sub(began) <= CLAIM_READ_MAX_AGE) {
             Some(observed) => observed,
@@ -136,33 +202,10 @@ impl<P: Ports> StepContext<P> {
         Ok((locked, observed))
     }
 
-    async fn verify_claim_under_lock(
-        &self,
-        session: P::Session,
-        taken: RoleLockAcquired,
-        about: &RunRef,
-        deadline: Timestamp,
-        cancel: &CancelFlag,
-    ) -> Result<LockedSession<P>, StepError> {
-        let address = session.address().clone();
-        if let Some(ended) = taken.killed_holder {
-            tracing::warn!(%address, session = ended, "killed the session of the previous role lock holder");
-        }
-        let group = self.read_claimed_group(about, deadline, cancel).await?;
-        if address_of(&group, &address.site)? != address {
-            let detail = "the site's address changed while taking the role lock".to_owned();
-            return Err(StepError::Server(DatabaseError::Unreachable {
-                site: address.site,
-                detail,
-            }));
-        }
-        Ok(LockedSession { session, group })
-    }
-
     /// Releases the role lock and returns the session to the pool. On error the session is dropped instead, which also
     /// releases the lock.
-    pub async fn release_role_lock(&self, mut session: P::Session) {
-        if session.release_role_lock().await.is_ok() {
+    pub async fn release_role_lock(&self, session: Locked<P::Session>) {
+        if let Ok(session) = session.release().await {
             self.sessions.put(session);
         }
     }
@@ -171,7 +214,7 @@ impl<P: Ports> StepContext<P> {
     /// wanted.
     pub(crate) async fn release_role_lock_after<T>(
         &self,
-        session: P::Session,
+        session: Locked<P::Session>,
         attempt: Result<T, StepError>,
     ) -> Result<T, StepError> {
         match &attempt {
@@ -180,20 +223,6 @@ impl<P: Ports> StepContext<P> {
         }
         attempt
     }
-}
-
-/// Gives the holder of the role lock time to finish, before routine work takes the lock and thereby kills that session.
-/// The promoter attaches replicas after its run has released the claim. Under `SemiSync`, interrupting it would prolong
-/// the write outage.
-pub(crate) async fn wait_for_holder(
-    session: &mut impl DatabaseSession,
-    clock: &impl Clock,
-) -> Result<(), DatabaseError> {
-    let end = clock.monotonic() + HOLDER_GRACE_PERIOD;
-    while session.is_role_lock_held().await? && clock.monotonic() < end {
-        clock.sleep(HOLDER_POLL_INTERVAL).await;
-    }
-    Ok(())
 }
 
 fn address_of(group: &Group, site: &SiteName) -> Result<ServerAddress, StepError> {

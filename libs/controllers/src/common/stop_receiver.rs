@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::emergency::has_errant_transactions;
 use bloodraven_failover::fitness::is_paused;
-use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
+use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerAddress};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{RunRef, SiteName, SiteSpec};
 
@@ -21,10 +21,10 @@ pub(crate) async fn stop_under_role_lock<P: Ports, F>(
     cancel: &CancelFlag,
     site: &SiteName,
     limit: Duration,
-    stop: impl FnOnce(P::Session) -> F,
+    stop: impl FnOnce(Locked<P::Session>) -> F,
 ) -> bool
 where
-    F: Future<Output = Result<(P::Session, bool), DatabaseError>>,
+    F: Future<Output = Result<(Locked<P::Session>, bool), DatabaseError>>,
 {
     let deadline = ctx.clock.now().after(limit);
     let Ok(taken) = ctx.acquire_role_lock(site, about, deadline, cancel).await else {
@@ -57,9 +57,9 @@ pub(crate) fn is_channel_from(group: &Group, lost: &SiteSpec, channel: &Channel)
 
 /// Stops the receiver if the replica has exactly one channel, and that channel meets the condition.
 pub(crate) async fn stop_receiver_if<S: DatabaseSession>(
-    mut session: S,
+    mut session: Locked<S>,
     condition: impl Fn(&Channel) -> bool,
-) -> Result<(S, bool), DatabaseError> {
+) -> Result<(Locked<S>, bool), DatabaseError> {
     let is_met = matches!(session.observe().await?.channels.as_slice(), [channel] if condition(channel));
     if is_met {
         session.stop_receiver().await?;

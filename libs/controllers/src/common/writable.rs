@@ -12,7 +12,7 @@ use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::durability;
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{
-    ApplicationSession, Clock, DatabaseError, DatabaseSession, GuardObservation, Ports, ServerAddress,
+    ApplicationSession, Clock, DatabaseError, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress,
     ServerObservation,
 };
 use bloodraven_types::emergency::StopProof;
@@ -206,7 +206,7 @@ impl MakeWritable<'_> {
 
     async fn read_server(
         &self,
-        session: &mut impl DatabaseSession,
+        session: &mut Locked<impl DatabaseSession>,
         group: &Group,
     ) -> Result<(ServerObservation, Option<GuardObservation>), DatabaseError> {
         let guard = match self.guard {
@@ -255,7 +255,7 @@ fn lost_primary_timeout(group: &Group) -> Duration {
 /// A writable server without a running guard would keep accepting writes if its sidecar failed. The guard is an event,
 /// which starts as soon as the server is writable and the event scheduler is on.
 async fn start_guard<E, R>(
-    session: &mut impl DatabaseSession,
+    session: &mut Locked<impl DatabaseSession>,
     group: &Group,
     guard: Option<GuardObservation>,
 ) -> Result<(), NotWritable<E, R>> {
@@ -286,7 +286,7 @@ async fn start_guard<E, R>(
 
 /// Enables semi-sync first, so that the server is never writable without it.
 async fn send(
-    session: &mut impl DatabaseSession,
+    session: &mut Locked<impl DatabaseSession>,
     group: &Group,
     progress: &mut Progress,
 ) -> Result<Vec<ApplicationSession>, DatabaseError> {

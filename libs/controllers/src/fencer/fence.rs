@@ -7,7 +7,9 @@ use bloodraven_failover::checks::judge::{self, Grant, Peers};
 use bloodraven_failover::deadlines;
 use bloodraven_failover::names::format_name_list;
 use bloodraven_failover::ownership::claim::NotLive;
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, Ports, ServerObservation};
+use bloodraven_ports::{
+    Clock, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, Locked, Ports, ServerObservation,
+};
 use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{CaughtUp, Fact, Fenced, StepFailed};
 use bloodraven_types::latest::Group;
@@ -134,7 +136,7 @@ impl<P: Ports> Fencing<'_, P> {
         let clock = &self.ctx.clock;
         // A fencer that takes over late must keep enough of the phase for the fence itself.
         let latest = clock.monotonic() + self.given.command.deadline.since(clock.now()) * 3 / 4;
-        let pinned = proxies::wait_for_hold(&mut locked.session, clock, self.blockers.grace_end().min(latest)).await?;
+        let pinned = proxies::wait_for_hold(&mut *locked.session, clock, self.blockers.grace_end().min(latest)).await?;
         self.has_waited_for_proxies = true;
         if pinned.is_empty() || locked.group.run().is_some_and(|run| run.settings.end_blockers) {
             self.blockers.record_abandoned(pinned);
@@ -179,7 +181,7 @@ impl<P: Ports> Fencing<'_, P> {
     async fn apply_and_verify(
         &mut self,
         group: &Group,
-        session: &mut P::Session,
+        session: &mut Locked<P::Session>,
         before: &ServerObservation,
     ) -> Result<ServerObservation, StepError> {
         self.loss.record_response();
@@ -238,7 +240,11 @@ impl<P: Ports> Fencing<'_, P> {
         }))
     }
 
-    async fn send_fence(&mut self, group: &Group, session: &mut P::Session) -> Result<FenceReadBack, DatabaseError> {
+    async fn send_fence(
+        &mut self,
+        group: &Group,
+        session: &mut Locked<P::Session>,
+    ) -> Result<FenceReadBack, DatabaseError> {
         self.sent = true;
         match session.fence_and_read_back().await {
             Err(refused @ DatabaseError::Refused { .. }) => {
@@ -342,7 +348,7 @@ impl<P: Ports> Fencing<'_, P> {
     }
 }
 
-async fn read_back_fence(session: &mut impl DatabaseSession) -> Result<FenceReadBack, DatabaseError> {
+async fn read_back_fence(session: &mut Locked<impl DatabaseSession>) -> Result<FenceReadBack, DatabaseError> {
     Ok(FenceReadBack {
         observed: session.observe().await?,
         prepared_xa: session.list_prepared_xa().await?,

@@ -7,7 +7,7 @@ use bloodraven_failover::checks::gtids::has_applied_all;
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{Fact, SiteName};
@@ -143,7 +143,11 @@ impl<P: Ports> Drain<'_, P> {
         None
     }
 
-    async fn poll_target(&mut self, group: &Group, session: &mut P::Session) -> Result<Option<Fact>, DatabaseError> {
+    async fn poll_target(
+        &mut self,
+        group: &Group,
+        session: &mut Locked<P::Session>,
+    ) -> Result<Option<Fact>, DatabaseError> {
         let target = session.observe().await?;
         if target.server_uuid != self.given.command.target_server_uuid {
             let detail = format!("the target's server_uuid changed to {}", target.server_uuid);
@@ -296,7 +300,7 @@ impl<P: Ports> Drain<'_, P> {
     async fn fetch_from_donor(
         &mut self,
         group: &Group,
-        session: &mut P::Session,
+        session: &mut Locked<P::Session>,
         target: &ServerObservation,
     ) -> Result<bool, DatabaseError> {
         let Some(from) = &self.given.command.from else {

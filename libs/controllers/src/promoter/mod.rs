@@ -13,7 +13,7 @@ use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::promoter::other_ackers::OtherAckers;
-use crate::topology_manager::converge;
+use crate::replica;
 
 /// Executes the promoter's commands.
 pub struct Promoter<P: Ports> {
@@ -55,7 +55,7 @@ impl<P: Ports> CommandHandler for Promoter<P> {
         if fact.is_promotion() {
             futures::join!(
                 self.other_ackers.finish_stopping(about),
-                converge::repoint_replicas(&self.ctx, about)
+                replica::repoint_replicas(&self.ctx, about)
             );
         } else {
             self.other_ackers.resume_for_rollback(about, fact).await;

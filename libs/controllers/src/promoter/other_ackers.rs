@@ -11,14 +11,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
+use bloodraven_failover::view::points_to;
 use bloodraven_failover::{durability, fitness};
-use bloodraven_ports::{Channel, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
+use bloodraven_ports::{Authority, Ports, RoleLock, ServerAddress};
 use bloodraven_types::fact::PromotionReach;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{Fact, GroupKey, Phase, RunRef, SiteSpec};
 use futures::future::{BoxFuture, Either, join_all, select};
 
 use crate::common::step_context::{Refused, StepContext};
+use crate::replica::PassError;
 
 /// The acknowledging replicas other than the source and the target.
 pub(super) struct OtherAckers<P: Ports> {
@@ -116,35 +118,37 @@ fn other_ackers(group: &Group) -> Vec<&SiteSpec> {
     group.spec.sites.iter().filter(is_other).collect()
 }
 
-/// Reads the group, and returns it if the run still holds the claim in a phase that calls for the switch.
-async fn read_group_if_due(store: &impl GroupStore, about: &RunRef, switch: Switch) -> Option<Group> {
-    let group = store.get(&about.group).await.ok()?;
-    let phase = group.run()?.phase;
-    let is_due = phase == Phase::Promoting || (switch == Switch::Start && phase == Phase::RollingBack);
-    (is_due && claim::holder(&group) == Claim::Planned { run_id: about.run_id }).then_some(group)
+/// Whether the run still holds the claim in a phase that calls for the switch.
+fn is_due(group: &Group, about: &RunRef, switch: Switch) -> bool {
+    let is_phase = |phase| phase == Phase::Promoting || (switch == Switch::Start && phase == Phase::RollingBack);
+    group.run().is_some_and(|run| is_phase(run.phase))
+        && claim::holder(group) == Claim::Planned { run_id: about.run_id }
 }
 
 async fn switch_receivers<P: Ports>(ctx: &StepContext<P>, about: &RunRef, switch: Switch) {
-    let Some(group) = &read_group_if_due(&ctx.store, about, switch).await else {
+    let authority = &ctx.authority(&about.group, |group| {
+        is_due(group, about, switch).then_some(()).ok_or(PassError::Busy)
+    });
+    let Ok(group) = &authority.confirm().await else {
         return;
     };
     let Some(source) = group.run().and_then(|run| group.site(run.source_site.as_ref()?)) else {
         return;
     };
-    let is_from_source = |channel: &Channel| channel.source_host == source.host && channel.source_port == source.port;
     let attempts = other_ackers(group).into_iter().map(|site| async move {
-        let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
-        let (_, observed) = session.acquire_role_lock_and_observe().await?;
-        if matches!(observed.channels.as_slice(), [channel] if is_from_source(channel))
-            && read_group_if_due(&ctx.store, about, switch).await.is_some()
-        {
-            match switch {
-                Switch::Stop => session.stop_receiver().await?,
-                Switch::Start => session.start_receiver().await?,
-            }
+        let session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
+        let (lock, observed) = RoleLock::acquire_and_observe(session).await?;
+        if !matches!(observed.channels.as_slice(), [channel] if points_to(channel, source)) {
+            ctx.sessions.put(lock.release().await?);
+            return Ok(());
+        }
+        let (mut session, _) = lock.confirm(authority).await?;
+        match switch {
+            Switch::Stop => session.stop_receiver().await?,
+            Switch::Start => session.start_receiver().await?,
         }
         ctx.release_role_lock(session).await;
-        Ok::<(), DatabaseError>(())
+        Ok::<(), PassError>(())
     });
     for error in join_all(attempts).await.into_iter().filter_map(Result::err) {
         tracing::debug!(%error, ?switch, "could not stop or restart a replica's receiver");

@@ -9,7 +9,7 @@ use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, Promot
 use bloodraven_failover::checks::{SitePair, promotion_writes};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, DatabaseSession, GuardObservation, Ports, ServerAddress, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
 use bloodraven_types::latest::Group;
@@ -431,7 +431,7 @@ impl<P: Ports> Promotion<'_, P> {
 
     /// Reads the target's state under the role lock, which guarantees that no statement of an earlier session is still
     /// running.
-    async fn check_final_state(&mut self, session: &mut P::Session, group: &Group) -> Result<Fact, StepError> {
+    async fn check_final_state(&mut self, session: &mut Locked<P::Session>, group: &Group) -> Result<Fact, StepError> {
         match judge::classify_target(&session.observe().await?, self.binding()) {
             TargetState::Replica | TargetState::Detached => {
                 self.reached = PromotionReach::NothingWritten;

@@ -10,7 +10,9 @@ use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::checks::{emergency_gate, judge};
 use bloodraven_failover::emergency;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, Ports, ServerObservation};
+use bloodraven_ports::{
+    Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, Locked, Ports, ServerObservation,
+};
 use bloodraven_types::Fact;
 use bloodraven_types::emergency::{CandidateNotPromoted, CandidatePromoted, PromoteCandidate};
 use bloodraven_types::enums::EmergencyWaitReason;
@@ -255,7 +257,7 @@ enum DetachResult {
 async fn detach<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     target: &ServerObservation,
 ) -> Result<DetachResult, DatabaseError> {
     role::stop_for_emergency(

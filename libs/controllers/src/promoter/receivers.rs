@@ -4,7 +4,7 @@
 //! gate's probe are detected, and the target fetches them too. The target would never get those that arrive later, and
 //! those replicas could no longer replicate from it.
 //!
-//! The next pass of [`crate::topology_manager::converge`] restarts the receivers, whatever the outcome of the failover.
+//! The next pass of [`crate::replica::converge`] restarts the receivers, whatever the outcome of the failover.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) async fn stop_all<P: Ports>(
         return;
     };
     let others = managed_replicas(group, &source.name).filter(|name| **name != given.command.target);
-    let stop = |session: P::Session| stop_receiver_if(session, |channel| is_channel_from(group, source, channel));
+    let stop = |session| stop_receiver_if(session, |channel| is_channel_from(group, source, channel));
     let stops = others.map(|site| {
         // Stopping a receiver takes five round trips, which is worth waiting for only at a site that responded to the survey.
         let mut candidates = group.status.emergency.iter().flat_map(|run| &run.candidates);

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::judge::ProbeError;
+use bloodraven_failover::replica::changes;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
 use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
 use bloodraven_types::{ServerUuid, SiteName};
 
+use crate::common::probe;
 use crate::common::role_lock::{LockedSession, StepError};
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
-use crate::common::{partial_transaction, probe, role};
+use crate::replica;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -88,7 +90,7 @@ async fn restore_under_lock<P: Ports>(
     given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
     group: &Group,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     read_only: &mut bool,
 ) -> Result<Fact, StepError> {
     let command = &given.command;
@@ -120,7 +122,8 @@ async fn restore_under_lock<P: Ports>(
         // The source may have responded slowly, so read the claim again before changing the target (PF-CLM-04).
         ctx.read_claimed_group(&given.about, command.deadline, cancel).await?;
     }
-    resume_replication(given, group, session, &target).await?;
+    let source = group.site(&command.source).filter(|_| target.channels.is_empty());
+    replica::apply(session, &changes::resume(group, &command.target, source)).await?;
     Err(StepError::Retry(
         "the target's replication threads are starting".to_owned(),
     ))
@@ -186,20 +189,6 @@ async fn verify_source<P: Ports>(
         Ok(answer) => Err(SourceError::Replaced(answer.server_uuid)),
         Err(error) => Err(SourceError::Unreadable(error)),
     }
-}
-
-async fn resume_replication<S: DatabaseSession>(
-    given: &ReceivedCommand<RestoreTarget>,
-    group: &Group,
-    session: &mut S,
-    target: &ServerObservation,
-) -> Result<(), DatabaseError> {
-    if let (true, Some(source)) = (target.channels.is_empty(), group.site(&given.command.source)) {
-        session
-            .change_source(&partial_transaction::replication_source(source))
-            .await?;
-    }
-    role::start_replica(session, group).await
 }
 
 fn is_replicating(target: &ServerObservation) -> bool {

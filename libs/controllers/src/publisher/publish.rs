@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::roles::{self, PublishedRole};
+use bloodraven_failover::view::primary;
 use bloodraven_ports::{
     Clock, GroupStore, NodeTaints, PodLabels, PodRole, Publication, PublicationError, StaleDecision, StoreError,
     TaintOutcome,
@@ -30,7 +31,7 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
 ) -> Result<Published, Refused> {
     let group = store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     claim::check_live(&group, &given.about, None, clock.now())?;
-    if roles::published_primary(&group) != Some(&given.command.target) {
+    if primary::published(&group) != Some(&given.command.target) {
         return Err(Refused::Cancelled);
     }
     let target = &given.command.target;
@@ -40,7 +41,7 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
         let read = store.get(&given.about.group);
         async move {
             let now = read.await?;
-            let published = roles::published_primary(&now) == Some(target);
+            let published = primary::published(&now) == Some(target);
             match claim::check_live(&now, &given.about, None, clock.now()) {
                 Ok(()) if published => Ok(()),
                 Ok(()) => Err(StaleDecision::TargetNotPrimary(target.clone())),
@@ -103,7 +104,7 @@ pub fn dns_target(group: &Group) -> Option<&SiteName> {
     if !matches!(claim::holder(group), Claim::Free) || group.spec.dns.is_none() {
         return None;
     }
-    let primary = roles::published_primary(group)?;
+    let primary = primary::published(group)?;
     group.site(primary)?.lb_ip.as_ref()?;
     Some(primary)
 }

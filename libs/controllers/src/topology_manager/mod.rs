@@ -1,39 +1,16 @@
-//! The topology manager: runs the checks before a claim, revokes a lost primary's lease, keeps replicas replicating
-//! from the primary, and repairs the topology.
+//! The topology manager has three jobs: to [`observe`] the sites, to [`repair`] them between failovers, and to execute the
+//! [`commands`] of a failover that rely on its own probes. The other modules are shared by those.
 
-mod account_check;
-mod ackers;
-mod cache_check;
-mod commands;
-pub mod converge;
-mod data_problems;
-pub mod dry_run;
-pub mod dry_run_requests;
-pub mod end_lease;
-pub mod failover_slots;
-pub mod grant;
+pub mod commands;
+mod context;
 pub mod group;
 pub mod latest_probes;
-mod lease_watch;
-mod log_monitor;
-pub mod loss_detector;
-mod maintenance;
-mod observations;
-pub mod preflight;
-mod reader_locks;
-mod readiness;
+pub mod observe;
 pub mod repair;
-mod repairer;
 pub mod report;
 mod routine;
-pub mod semi_sync;
-mod sidecars;
 mod site;
-mod spare_ackers;
 pub mod steps;
-pub mod survey;
-mod table_comparison;
-mod target_locks;
 
 use bloodraven_types::latest::Group;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::topology_manager::converge::{converge, repoint_replicas};
-use bloodraven_ports::{DatabaseSession, ServerAddress};
+use bloodraven_controllers::replica::{converge, repoint_replicas};
+use bloodraven_ports::{RoleStatements, ServerAddress};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::{Replica, Server};
 use bloodraven_sim::{Kind, World, WorldBuilder};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{BlockerKind, Database as _, DatabaseSession as _, SemiSyncSource, ServerAddress};
+use bloodraven_ports::{BlockerKind, Database as _, RoleStatements, SemiSyncSource, ServerAddress};
 use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::{Event, Fault, Kind, Work, World, WorldBuilder, WorldState, processes};

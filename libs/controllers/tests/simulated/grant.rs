@@ -4,7 +4,7 @@ mod probes;
 
 use std::time::Duration;
 
-use bloodraven_controllers::topology_manager::dry_run::dry_run;
+use bloodraven_controllers::topology_manager::commands::dry_run::dry_run;
 use bloodraven_ports::{BlockerKind, BlockingSession, EventStatus, ScheduledEvent};
 use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::{Replica, Server};

@@ -39,6 +39,7 @@ mod reclone;
 mod record_writer;
 mod relay_logs;
 mod repair;
+mod restore;
 mod rollback;
 mod round_trips;
 mod scenario;

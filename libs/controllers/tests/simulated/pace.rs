@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_controllers::common::pace::Pace;
-use bloodraven_ports::{DatabaseSession, ServerAddress};
+use bloodraven_ports::{DatabaseSession, RoleStatements, ServerAddress};
 use bloodraven_sim::WorldBuilder;
 use futures::future::join_all;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::topology_manager::converge::converge;
+use bloodraven_controllers::replica::converge;
 use bloodraven_controllers::topology_manager::repair::reclone::{RecloneProgress, advance, begin};
 use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_ports::{DatabaseSession as _, ServerAddress};
@@ -277,6 +277,23 @@ fn an_overdue_clone_fails_during_a_hold() {
         (server.read_only, server.super_read_only, server.offline_mode),
         (true, true, false)
     );
+}
+
+/// An overdue reclone that loses its claim while it takes the role lock does not fence the site, which may be the new owner's
+/// primary by then. spec: X-AUTH-01
+#[test]
+fn a_reclone_without_its_claim_fences_nothing() {
+    let world = diverged_world(6);
+    begin_reclone(&world);
+    world
+        .run(world.time.sleep(world.group().spec.clone_timeout.get()))
+        .unwrap();
+    world.at(crate::common::before(PEER, Kind::AcquireRoleLock), |state| {
+        state.edit(|group| group.status.claim.as_mut().unwrap().holder = Some("another".to_owned()));
+    });
+    assert_eq!(step(&world), None);
+    assert_eq!(world.journal().count_applied(PEER, Kind::AcquireRoleLock), 1);
+    assert_eq!(world.journal().role_changes(PEER), []);
 }
 
 /// A request to reclone the primary is rejected with an Event, and no role-changing statement is sent.

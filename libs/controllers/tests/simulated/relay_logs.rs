@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::topology_manager::converge::converge;
+use bloodraven_controllers::replica::converge;
 use bloodraven_failover::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address};
 use bloodraven_sim::server::Replica;

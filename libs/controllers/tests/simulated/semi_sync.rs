@@ -1,7 +1,6 @@
 //! Enforcing `spec.durability: SemiSync`, and the order of steps when a former primary becomes a replica.
 
-use bloodraven_controllers::topology_manager::converge::converge;
-use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, reconcile};
+use bloodraven_controllers::replica::{PassError, converge, reconcile_semi_sync};
 use bloodraven_failover::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::Server;
@@ -12,10 +11,12 @@ use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{Epoch, Phase, SiteName};
 
-fn run_pass(world: &World, site: &str) -> Result<Option<String>, SemiSyncError> {
+fn run_pass(world: &World, site: &str) -> Result<Option<String>, PassError> {
     let (group, ctx) = (world.group(), world.step_context());
     let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    world.run(reconcile(&ctx, &group, of(SOURCE), of(site))).unwrap()
+    world
+        .run(reconcile_semi_sync(&ctx, &group, of(SOURCE), of(site)))
+        .unwrap()
 }
 
 /// A world with both semi-sync plugins loaded but not enabled.
@@ -116,7 +117,7 @@ fn a_setting_that_cannot_be_applied_is_reported() {
             ..ClaimStatus::default()
         });
     });
-    assert!(matches!(run_pass(&world, PEER), Err(SemiSyncError::Busy)));
+    assert!(matches!(run_pass(&world, PEER), Err(PassError::Busy)));
     assert_eq!(world.journal().count_applied(PEER, Kind::SetSemiSyncReplica), 0);
 }
 
@@ -133,7 +134,9 @@ fn retries_for_a_missing_plugin_are_rate_limited() {
     let probes = async {
         let mut problem = None;
         for _ in 0..120 {
-            problem = reconcile(&ctx, &world.group(), of(SOURCE), of(TARGET)).await.unwrap();
+            problem = reconcile_semi_sync(&ctx, &world.group(), of(SOURCE), of(TARGET))
+                .await
+                .unwrap();
             world.time.sleep(std::time::Duration::from_secs(1)).await;
         }
         problem
@@ -227,7 +230,7 @@ fn an_interrupted_return_of_a_spare_is_completed_under_a_claim() {
         server.channels[0].source_uuid = Some(uuid_of(TARGET));
     });
     world.inject_fault(PEER, Kind::ReceiveFrom, Fault::Refuse(1205));
-    assert!(matches!(run_pass(&world, PEER), Err(SemiSyncError::Server(_))));
+    assert!(matches!(run_pass(&world, PEER), Err(PassError::Server(_))));
     run_pass(&world, PEER).unwrap();
     let channel = world.state().server(PEER).unwrap().channels[0].clone();
     assert!(channel.io_started);

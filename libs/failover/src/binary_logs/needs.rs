@@ -12,6 +12,7 @@ use bloodraven_types::{SiteName, Timestamp};
 use crate::fitness::status_of;
 use crate::ownership::claim::{self, Claim};
 use crate::repair::reclone::active_reclone;
+use crate::view::recorded;
 
 /// The topology manager refreshes the status at least every 45 s. A wrong clock only makes logs stay longer.
 const MAX_STATUS_AGE: Duration = Duration::from_secs(120);
@@ -36,8 +37,7 @@ struct Consumer {
 impl Needs {
     /// `group` is the last one that was read, however long ago.
     pub fn of(group: Option<&Group>, own: &SiteName, now: Timestamp) -> Self {
-        let parse = |text: Option<&String>| text.and_then(|text| text.parse::<GtidSet>().ok());
-        let errant = group.and_then(|group| parse(status_of(group, own)?.divergent_gtid.as_ref()));
+        let errant = group.and_then(|group| recorded::divergent(status_of(group, own)?)?.ok());
         let mut needs = Self {
             consumers: Vec::new(),
             errant: errant.unwrap_or_default(),
@@ -59,12 +59,15 @@ impl Needs {
             if active_reclone(group).is_some_and(|reclone| reclone.site == site.name) {
                 needs.add(format!("the clone of site \"{}\"", site.name), None);
             } else if status.is_none_or(|status| status.recovery_state != Some(RecoveryState::NeedsReclone)) {
-                let executed = parse(status.and_then(|status| status.gtid_executed.as_ref()));
+                let executed = status.and_then(recorded::executed);
                 needs.add(format!("site \"{}\"", site.name), Some(executed.unwrap_or_default()));
             }
         }
         if let Some(backup) = &group.status.backup {
-            needs.add("the archive", parse(backup.archive.gtid_set.as_ref()));
+            needs.add(
+                "the archive",
+                backup.archive.gtid_set.as_ref().and_then(|set| set.parse().ok()),
+            );
         }
         let holder = claim::holder(group);
         needs.is_failing_over = matches!(

@@ -12,6 +12,7 @@ pub use crate::fitness::code::{
     BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED, TRANSACTIONS_PURGED as PURGED,
 };
 use crate::fitness::{find_problem, has_problem, status_of};
+use crate::view::recorded;
 
 /// The latest report about each site. A new topology manager has none yet.
 pub type Reports = BTreeMap<SiteName, SiteReport>;
@@ -72,7 +73,7 @@ pub fn apply(group: &Group, reports: &Reports, sites: &mut [SiteStatus]) {
 }
 
 fn check_purged(group: &Group, site: &SiteStatus, purged: &GtidSet) -> Option<SiteProblem> {
-    let executed: GtidSet = site.gtid_executed.as_deref()?.parse().ok()?;
+    let executed = recorded::executed(site)?;
     (!executed.contains(purged)).then(|| {
         let message = format!(
             "the primary has purged binary logs that it needs; when it is back, run: kubectl bloodraven reclone {} {} --cold",

@@ -11,6 +11,7 @@ use super::assessment::{Assessment, Survey, obstacle_to_promotion};
 use super::plan::Plan;
 use crate::fitness;
 use crate::lineage::{History, SiteData};
+use crate::view::recorded;
 
 /// The ways to end the wait, with the one that loses least first.
 pub(super) fn suggest_way_out(survey: &Survey<'_>) -> String {
@@ -48,7 +49,7 @@ pub(super) fn suggest_from_status(group: &Group, source: Option<&SiteName>) -> S
     let history = History::of_lost_primary(group);
     let ranked = group.spec.sites.iter().filter_map(|site| {
         let status = fitness::status_of(group, &site.name).filter(|status| status.state == SiteState::ReadOnly)?;
-        let transactions = status.gtid_executed.as_deref()?.parse().ok()?;
+        let transactions = recorded::executed(status)?;
         let problems = fitness::recorded_problems(group, &site.name);
         let standing = history.classify(SiteData {
             server_uuid: status.server_uuid?,

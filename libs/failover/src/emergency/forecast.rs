@@ -29,6 +29,7 @@ use crate::fitness::{self, Tracker, code};
 use crate::health::detection::ProbeOutcome;
 use crate::status::readiness::{self, not_ready, reason};
 use crate::status::summary::ConditionState;
+use crate::view::recorded;
 
 /// A receiver or an applier that is no further behind keeps up. Its backlog would not noticeably prolong the outage.
 const MAX_LAG: Duration = Duration::from_secs(5);
@@ -50,9 +51,9 @@ pub struct Evidence<'a> {
     /// The status of each site, which may be newer than the group's.
     pub sites: &'a [SiteStatus],
     /// The last successful probe of each site.
-    pub probes: &'a BTreeMap<SiteName, ProbeOutcome>,
+    pub probes: &'a BTreeMap<&'a SiteName, &'a ProbeOutcome>,
     /// The problems of each candidate's accounts.
-    pub accounts: &'a BTreeMap<SiteName, AccountProblems>,
+    pub accounts: &'a BTreeMap<&'a SiteName, &'a AccountProblems>,
     /// The sites' settings and lag.
     pub fitness: &'a Tracker,
     /// Whether the group's write Lease exists.
@@ -72,8 +73,8 @@ fn play_failover(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> Cond
     let mut group = group.clone();
     group.status.sites = evidence.sites.to_vec();
     let primary = fitness::status_of(&group, evidence.primary)
-        .and_then(|status| Some((status.server_uuid?, status.gtid_executed.as_deref()?.parse().ok()?)));
-    let Some((server, committed)): Option<(ServerUuid, GtidSet)> = primary else {
+        .and_then(|status| Some((status.server_uuid?, recorded::executed(status)?)));
+    let Some((server, committed)) = primary else {
         return readiness::without_primary();
     };
     let has_lease = group.spec.write_lease.enabled && evidence.has_lease;
@@ -183,7 +184,7 @@ fn survey_site(group: &Group, evidence: &Evidence<'_>, site: &SiteSpec) -> Surve
     let status = fitness::status_of(group, &site.name);
     let responds = site.name != *evidence.primary && status.is_some_and(|status| status.state == SiteState::ReadOnly);
     let silent = ProbeOutcome::Unresponsive("it does not respond to probes".to_owned());
-    let probe = evidence.probes.get(&site.name).filter(|_| responds);
+    let probe = evidence.probes.get(&site.name).copied().filter(|_| responds);
     let consent = match status.and_then(|status| status.sidecar_problem.clone()) {
         Some(detail) => Consent::Missing { detail },
         None => Consent::Given {

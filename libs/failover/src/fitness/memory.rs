@@ -14,7 +14,7 @@ use bloodraven_types::{ServerUuid, SiteName, Timestamp};
 use super::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
 use crate::lineage::tombstones;
 use crate::names::format_name_list;
-use crate::status::roles::published_primary;
+use crate::view::primary;
 
 /// The remembered problems of one site.
 #[derive(Clone, Debug, Default)]
@@ -312,7 +312,7 @@ impl ProblemHistory {
 impl Subject<'_> {
     /// Whether the status names the site as the primary. A replica that someone made writable is not the primary.
     pub(super) fn is_recorded_primary(self) -> bool {
-        [self.group.status.active_site.as_ref(), published_primary(self.group)].contains(&Some(self.site))
+        primary::may_be(self.group, self.site)
     }
 
     /// When the site's latest reclone began, once its data has been replaced.

@@ -25,10 +25,11 @@ mod tracker;
 mod unlogged;
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::group::SiteSpec;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{SiteName, SiteRole};
 
+pub use crate::view::recorded::status_of;
 pub use annotations::is_paused;
 pub use memory::describe_missing_tables;
 pub use stall::Stall;
@@ -106,11 +107,6 @@ pub mod code {
     pub const STALE: &str = "Stale";
     /// The site runs an older MySQL release series than the target of a planned failover. Only findings have this code.
     pub const OLDER_RELEASE_SERIES: &str = "OlderReleaseSeries";
-}
-
-/// The status of a site.
-pub fn status_of<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SiteStatus> {
-    group.status.sites.iter().find(|status| status.name == site.as_str())
 }
 
 /// The problems of a site. `live` are those that its settings showed just now, if they were read. They replace the

@@ -6,6 +6,7 @@ use bloodraven_types::{ServerUuid, SiteName, SiteState};
 
 use super::{skips_changes, status_of};
 use crate::ownership::claim::{self, Claim};
+use crate::view::primary;
 
 /// The result of a comparison.
 #[derive(Clone, Debug)]
@@ -36,7 +37,7 @@ pub fn due_comparison<'a>(group: &'a Group, replica: &SiteName) -> Option<(&'a S
             && !status.problems.iter().any(skips_changes)
             && claim::holder(group) == Claim::Free
     })?;
-    let primary = group.site(group.status.active_site.as_ref()?)?;
+    let primary = primary::observed_site(group)?;
     Some((
         primary,
         [status.server_uuid?, status_of(group, &primary.name)?.server_uuid?],

@@ -26,6 +26,7 @@ use super::{
 use crate::checks::gtids;
 use crate::repair::{reclone, tail};
 use crate::restore;
+use crate::view::recorded;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
 const RECEIVER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
@@ -462,7 +463,7 @@ impl Site {
 
     fn from_status(status: &SiteStatus) -> Self {
         let sample = || {
-            let executed: GtidSet = status.gtid_executed.as_deref()?.parse().ok()?;
+            let executed = recorded::executed(status)?;
             Some(Sample {
                 server_uuid: status.server_uuid?,
                 received: executed.clone(),

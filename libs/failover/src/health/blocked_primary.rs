@@ -24,7 +24,7 @@ const SETTLING_PERIOD: Duration = Duration::from_secs(60);
 /// The loss to report for a primary with this stall, if an emergency failover is due.
 pub fn detect_loss(
     group: &Group,
-    detectors: &BTreeMap<SiteName, SiteDetector>,
+    detectors: &BTreeMap<SiteName, impl AsRef<SiteDetector>>,
     primary: &SiteName,
     stall: &Stall,
     now: Timestamp,
@@ -36,7 +36,10 @@ pub fn detect_loss(
         return None;
     }
     let responds = |site: &&SiteSpec| {
-        let detector = detectors.get(&site.name).filter(|_| site.name != *primary);
+        let detector = detectors
+            .get(&site.name)
+            .map(AsRef::as_ref)
+            .filter(|_| site.name != *primary);
         detector.is_some_and(|detector| {
             detector.status().state == SiteState::ReadOnly && !detector.is_failing() && !detector.is_refused_by_source()
         })
@@ -45,6 +48,7 @@ pub fn detect_loss(
     let relay_log = |site: &SiteSpec| {
         detectors
             .get(&site.name)
+            .map(AsRef::as_ref)
             .map(SiteDetector::relay_log)
             .unwrap_or_default()
     };
@@ -68,7 +72,7 @@ pub fn detect_loss(
             && emergency::obstacle_to_promotion(&fitness::recorded_problems(group, &site.name)).is_none()
             && status.is_some_and(|status| status.sidecar_problem.is_none() && durability::can_replicate(status))
     };
-    let detector = detectors.get(primary)?;
+    let detector = detectors.get(primary).map(AsRef::as_ref)?;
     others()
         .any(|site| is_ready(site) && can_commit(site))
         .then(|| PrimaryLost {

@@ -129,6 +129,12 @@ pub struct LastPrimary {
     pub server_uuid: Option<ServerUuid>,
 }
 
+impl AsRef<Self> for SiteDetector {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
 impl SiteDetector {
     /// Creates a detector with no probe history.
     pub fn new(site: &SiteSpec) -> Self {
@@ -336,7 +342,7 @@ impl SiteDetector {
 /// Derives the state of the primary from all sites. `now` must come from the same clock as the probes.
 pub fn derive_primary_state(
     spec: &GroupSpec,
-    detectors: &BTreeMap<SiteName, SiteDetector>,
+    detectors: &BTreeMap<SiteName, impl AsRef<SiteDetector>>,
     last: &LastPrimary,
     lease: LeaseSight,
     now: Duration,
@@ -344,7 +350,7 @@ pub fn derive_primary_state(
     let sites: Vec<(&SiteSpec, &SiteDetector)> = spec
         .sites
         .iter()
-        .filter_map(|site| Some((site, detectors.get(&site.name)?)))
+        .filter_map(|site| Some((site, detectors.get(&site.name).map(AsRef::as_ref)?)))
         .collect();
     let unknown = |(_, detector): &(&SiteSpec, &SiteDetector)| detector.status.state == SiteState::Unknown;
     if sites.len() < spec.sites.len() || sites.iter().any(unknown) {

@@ -39,13 +39,17 @@ impl LastWorking {
     /// Records the latest probes. `now` and `monotonic` are the same moment.
     pub fn record(
         &mut self,
-        detectors: &BTreeMap<SiteName, SiteDetector>,
+        detectors: &BTreeMap<SiteName, impl AsRef<SiteDetector>>,
         last: &LastPrimary,
         fitness: &Tracker,
         now: Timestamp,
         monotonic: Duration,
     ) {
-        let Some(primary) = last.site.as_ref().and_then(|site| detectors.get(site)) else {
+        let Some(primary) = last
+            .site
+            .as_ref()
+            .and_then(|site| detectors.get(site).map(AsRef::as_ref))
+        else {
             return;
         };
         let state = primary.status().state;
@@ -54,6 +58,7 @@ impl LastWorking {
             let source = last.server_uuid.filter(|_| self.was_working);
             let ages = detectors
                 .values()
+                .map(AsRef::as_ref)
                 .filter_map(|replica| replica.contact_age(source?, monotonic));
             let contact = ages
                 .min()

@@ -1,13 +1,12 @@
-//! Derives the topology from the probes of all sites: the active site, and the replicas to repoint.
+//! Derives the topology from the probes of all sites: the active site, and the replicas that can serve reads.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
+use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
 
 use crate::fitness::{self, code};
-use crate::lineage::Standing;
 
 /// Returns the only writable site if it is promotable. Returns `None` if a second site of any role is writable.
 pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
@@ -55,27 +54,6 @@ pub fn describe_duplicate_uuid(site: &str, other: &str, server: ServerUuid) -> S
         "\"{site}\" and \"{other}\" have the same server UUID ({server}): make each site's host resolve only to its own server, and give \
          a cloned server its own auto.cnf"
     )
-}
-
-/// The action to take for one replica (PF-TOP-04).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Convergence {
-    /// No action. Record this state and reason.
-    Done(ConvergenceState, ConvergenceReason),
-    /// Repoint the replica to the primary. Both GTID sets must be fresh, and the replica's must be read first.
-    Repoint,
-}
-
-/// Decides from a replica's standing and its channel. An incomplete replica keeps replicating: its problems already rule
-/// out every job for which its data matters.
-pub const fn decide_convergence(standing: &Standing, follows_primary: bool, running: bool) -> Convergence {
-    if matches!(standing, Standing::Diverged(_)) {
-        return Convergence::Done(ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
-    }
-    if follows_primary && running {
-        return Convergence::Done(ConvergenceState::Converged, ConvergenceReason::DirectSource);
-    }
-    Convergence::Repoint
 }
 
 /// Returns the transactions that a replica lacks and the primary has purged, if any. Replication from that primary

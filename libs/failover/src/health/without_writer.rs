@@ -61,7 +61,7 @@ pub fn debounce_period(spec: &GroupSpec) -> Duration {
 /// succeed, or if only an administrator may decide.
 pub fn detect_loss(
     group: &Group,
-    detectors: &BTreeMap<SiteName, SiteDetector>,
+    detectors: &BTreeMap<SiteName, impl AsRef<SiteDetector>>,
     last: &LastPrimary,
     sight: &PrimaryState,
     lease: LeaseSight,
@@ -79,7 +79,7 @@ pub fn detect_loss(
         LeaseSight::Renewed | LeaseSight::None => return None,
     }
     let answers = |site: &SiteName| {
-        let detector = detectors.get(site);
+        let detector = detectors.get(site).map(AsRef::as_ref);
         detector.is_some_and(|detector| detector.status().state == SiteState::ReadOnly && !detector.is_failing())
     };
     let mut candidates = group
@@ -103,7 +103,7 @@ pub fn detect_loss(
         source: source.cloned(),
         source_server_uuid: last.server_uuid.filter(|_| source.is_some()),
         source_gtid_set: source
-            .and_then(|site| detectors.get(site))
+            .and_then(|site| detectors.get(site).map(AsRef::as_ref))
             .and_then(SiteDetector::own_gtid_set),
         commits_blocked: false,
         lease,

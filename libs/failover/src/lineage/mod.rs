@@ -20,6 +20,7 @@ use bloodraven_types::{HolderIdentity, ServerUuid, SiteName};
 
 use crate::fitness;
 use crate::status::history;
+use crate::view::recorded;
 
 pub use record::{record_promotion, with_observed_primary};
 
@@ -235,10 +236,7 @@ impl<'a> History<'a> {
     fn errant_transactions(&self, site: SiteData<'_>) -> GtidSet {
         let errant = site.transactions.subtract(&self.part_of(site.transactions));
         let status = status_of_server(self.group, site.server_uuid);
-        match status
-            .and_then(|status| status.divergent_gtid.as_deref())
-            .map(str::parse)
-        {
+        match status.and_then(recorded::divergent) {
             Some(Ok(compared)) => errant.union(&site.transactions.intersect(&compared).subtract(&self.known)),
             Some(Err(_)) => site.transactions.subtract(&self.known),
             None => errant,

@@ -19,7 +19,8 @@ use bloodraven_types::{ConfigDuration, SiteName, SiteRole, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};
-use crate::status::{availability, roles};
+use crate::status::availability;
+use crate::view::primary;
 
 /// The longest delay of a shutdown. It leaves mysqld half of the chart's termination grace period.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -87,7 +88,7 @@ pub fn stop_delay(group: &Group, site: &SiteName) -> Duration {
         Claim::Free | Claim::Other { .. } => {}
     }
     // Right after a failover, `status.activeSite` still names the former primary.
-    let primary = roles::published_primary(group);
+    let primary = primary::published(group);
     if primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str())) {
         // This includes a replica on the primary's node, because a planned failover needs every site to respond.
         let has_candidate = !availability::ranked_candidates(group).is_empty();

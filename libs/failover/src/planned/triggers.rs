@@ -16,7 +16,8 @@ use super::{Refusal, validate};
 
 use crate::fitness::status_of;
 use crate::ownership::claim::{self, Claim};
-use crate::status::{availability, roles};
+use crate::status::availability;
+use crate::view::primary;
 
 /// How late a scheduled failover may be requested. Later, the maintenance window has probably closed.
 pub const MAX_SCHEDULE_DELAY: Duration = Duration::from_secs(10 * 60);
@@ -59,7 +60,7 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Tim
     // If every candidate is terminating, the whole group is being stopped.
     let mut sites = group.spec.sites.iter();
     let has_successor = sites.any(|site| site.role == SiteRole::PrimaryCandidate && !terminating.contains(&site.name));
-    let source = roles::published_primary(group).filter(|primary| has_successor && terminating.contains(primary));
+    let source = primary::published(group).filter(|primary| has_successor && terminating.contains(primary));
     let mut trigger = Trigger::default();
     if group.annotation(TERMINATING_PRIMARY) != source.map(SiteName::as_str) {
         trigger = trigger.with(TERMINATING_PRIMARY, source.map(SiteName::to_string));
@@ -161,7 +162,7 @@ pub fn for_schedule(group: &Group, now: Timestamp) -> Option<Trigger> {
 
 /// Whether the primary is settled, and a new request would neither overwrite another one nor be ignored.
 fn can_request(group: &Group) -> bool {
-    let primary = roles::published_primary(group);
+    let primary = primary::published(group);
     primary.is_some()
         && primary == group.status.active_site.as_ref()
         && group.annotation(PLANNED_FAILOVER).is_none()

@@ -5,17 +5,18 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{SiteName, SiteRole, SiteState};
 
-use super::{roles, summary};
+use super::summary;
 use crate::durability;
 use crate::fitness::{self, code, status_of};
 use crate::repair::reclone;
+use crate::view::primary;
 
 /// Returns why a replica is unavailable, as a phrase that follows the site's name.
 ///
 /// The primary is always available. While there is no primary, replication is not judged: an unready pod leaves its
 /// Services, and replicas should keep serving reads then.
 pub fn unavailability(group: &Group, site: &SiteName) -> Option<&'static str> {
-    let primary = roles::published_primary(group);
+    let primary = primary::published(group);
     let status = status_of(group, site).filter(|_| primary != Some(site))?;
     if reclone::active_reclone(group).is_some_and(|reclone| reclone.site == *site) {
         return Some("is being recloned");
@@ -78,7 +79,7 @@ impl Readiness {
             self.could_take_over = false;
             return Some(problem);
         }
-        let (primary, status) = roles::published_primary(group).zip(status_of(group, site))?;
+        let (primary, status) = primary::published(group).zip(status_of(group, site))?;
         let is_standby = primary != site && group.site(site)?.role == SiteRole::PrimaryCandidate;
         if is_standby && !self.could_take_over {
             if !is_caught_up(group, status) {
@@ -103,7 +104,7 @@ pub fn is_caught_up(group: &Group, status: &SiteStatus) -> bool {
 /// Returns the sites that a planned failover could promote, best first: those that have caught up, in the order of
 /// `spec.splitBrainPolicy.sitePriorities`, then by lag, then in the order of the spec.
 pub fn ranked_candidates(group: &Group) -> Vec<&SiteName> {
-    let Some(primary) = roles::published_primary(group) else {
+    let Some(primary) = primary::published(group) else {
         return Vec::new();
     };
     let sites = group.spec.sites.iter();

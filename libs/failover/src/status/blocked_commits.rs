@@ -7,15 +7,15 @@ use bloodraven_types::latest::Group;
 use bloodraven_types::record::RecordedOutage;
 use bloodraven_types::{SiteState, Timestamp};
 
-use super::roles;
 use crate::fitness::{self, code};
+use crate::view::primary;
 
 /// Commits that the first probes after a failover find blocked have been so since the promotion.
 const FIRST_PROBE_ALLOWANCE: Duration = Duration::from_secs(2);
 
 /// Begins or ends the period of blocked commits. `now` must not be truncated to seconds.
 pub(super) fn record(history: &mut [RunSummary], group: &Group, now: Timestamp) {
-    let primary = roles::published_primary(group).and_then(|site| fitness::status_of(group, site));
+    let primary = primary::published(group).and_then(|site| fitness::status_of(group, site));
     let Some(primary) = primary.filter(|site| site.state == SiteState::Writable) else {
         return;
     };

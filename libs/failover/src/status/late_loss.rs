@@ -5,6 +5,7 @@ use bloodraven_types::GroupStatus;
 use bloodraven_types::enums::{DivergentTail, EmergencyOutcome};
 
 use crate::repair::reclone::count_transactions;
+use crate::view::recorded;
 
 /// Adds the loss that became known when the former primary returned to the run's summary. The record of a completed run
 /// never changes.
@@ -39,7 +40,7 @@ fn find_late_loss(status: &GroupStatus) -> Option<(GtidSet, DivergentTail)> {
         && (Some(last.server_uuid), previous.server_uuid) == (run.target_server_uuid, source)
         && status.last_failover.as_ref()?.time <= run.result.as_ref()?.completion_time
         && site.source_host.is_none();
-    let tail: GtidSet = site.divergent_gtid.as_deref().filter(|_| is_tail)?.parse().ok()?;
+    let tail = recorded::divergent(is_tail.then_some(site)?)?.ok()?;
     let lost = tail.union(&run.lost_gtid.as_deref().unwrap_or_default().parse().ok()?);
     (Some(count_transactions(&lost)) > run.lost_transaction_count).then_some((lost, site.divergent_tail?))
 }

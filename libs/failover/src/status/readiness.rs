@@ -13,9 +13,9 @@ use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION, GroupStatus};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{EmergencyFailover, Phase, Timestamp};
 
-use super::roles;
 use super::summary::{ConditionState, set_condition};
 use crate::ownership::claim;
+use crate::view::primary;
 
 /// The controllers that an emergency failover needs.
 pub const NEEDED_CONTROLLERS: [&str; 5] = [TOPOLOGY_MANAGER, STATUS_WRITER, "lag-watcher", "promoter", "publisher"];
@@ -104,7 +104,7 @@ pub(super) fn withdrawal(group: &Group) -> Option<ConditionState> {
         let message = "a failover has begun; the group is evaluated again after it";
         Some(not_ready(reason::FAILOVER_IN_PROGRESS, message))
     } else {
-        roles::published_primary(group).is_none().then(without_primary)
+        primary::published(group).is_none().then(without_primary)
     }
 }
 
@@ -133,7 +133,7 @@ impl Debounce {
         self.blocked_since = (!forecast.holds).then(|| self.blocked_since.unwrap_or(now));
         let is_transient = self.blocked_since.is_some_and(|since| now < since + OBSTACLE_DEBOUNCE);
         // The summary would withdraw the condition again until the status shows the primary too.
-        if is_transient || forecast.holds && roles::published_primary(group).is_none() {
+        if is_transient || forecast.holds && primary::published(group).is_none() {
             return false;
         }
         let Some(known) = group.condition(FAILOVER_READY_CONDITION) else {

@@ -20,8 +20,9 @@ use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
-use crate::status::{blocked_commits, late_loss, readiness, roles};
+use crate::status::{blocked_commits, late_loss, readiness};
 use crate::step::{Step, Verdict, Write};
+use crate::view::primary;
 use crate::{archiver, cache_topology, durability, lineage};
 
 /// An emergency failover that has waited this long is considered stuck. Shorter waits are normal.
@@ -75,7 +76,7 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
     }
     set_condition(&mut conditions, group, READY_CONDITION, ready_condition(group), now);
     // Transitional site states during a planned failover are not faults.
-    if roles::published_primary(group).is_some() || !matches!(claim::holder(group), Claim::Planned { .. }) {
+    if primary::published(group).is_some() || !matches!(claim::holder(group), Claim::Planned { .. }) {
         set_condition(
             &mut conditions,
             group,
@@ -214,7 +215,7 @@ fn ready_condition(group: &Group) -> ConditionState {
         let problems: Vec<String> = group.problems.iter().map(ToString::to_string).collect();
         return not("InvalidSpec", problems.join("; "));
     }
-    let Some(primary) = roles::published_primary(group) else {
+    let Some(primary) = primary::published(group) else {
         return not("TopologyPolled", "no site is known to accept writes".to_owned());
     };
     let sites = observed_sites(group);

@@ -78,7 +78,7 @@ impl Scene {
         let evidence = Evidence {
             primary: &site(IAD),
             sites: &self.group.status.sites,
-            probes: &probes,
+            probes: &probes.iter().collect(),
             accounts: &BTreeMap::new(),
             fitness: &fitness,
             has_lease: true,

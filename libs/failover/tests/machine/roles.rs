@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::status::roles::{PublishedRole, published_primary, published_roles, read_only_nodes};
+use bloodraven_failover::status::roles::{PublishedRole, published_roles, read_only_nodes};
+use bloodraven_failover::view::primary;
 use bloodraven_types::Phase;
 use bloodraven_types::fact::PromotionReach::MayBeWritable;
 use bloodraven_types::{Reason, SiteName, SiteRole, SiteState};
@@ -42,7 +43,7 @@ fn roles_change_at_the_fence_intent_and_the_recorded_promotion() {
     ] {
         let world = World::at_phase(phase);
         assert_eq!(roles_of(&world), roles(Fenced, Replica), "{phase}");
-        assert_eq!(published_primary(&world.group), None, "{phase}");
+        assert_eq!(primary::published(&world.group), None, "{phase}");
     }
     let mut world = World::at_phase(Phase::Promoting);
     world.apply_first_write(world.input_of(facts::promoted())).unwrap();
@@ -150,6 +151,6 @@ fn there_is_at_most_one_primary() {
             .map(|(site, _)| site)
             .collect();
         assert!(primaries.len() <= 1, "{phase}: {primaries:?}");
-        assert_eq!(primaries.first(), published_primary(&world.group), "{phase}");
+        assert_eq!(primaries.first(), primary::published(&world.group), "{phase}");
     }
 }

@@ -1,14 +1,12 @@
 //! The topology derived from the probes of all sites.
 
-use bloodraven_failover::health::topology::{Convergence, active_site, can_serve_reads, decide_convergence};
-use bloodraven_failover::lineage::{History, SiteData};
+use bloodraven_failover::health::topology::{active_site, can_serve_reads};
 use bloodraven_failover::status::roles::readable_sites;
-use bloodraven_types::HolderIdentity;
-use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
+use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Phase, SiteState};
 
-use crate::kit::{AMS, FRA, IAD, PDX, World, groups, gtids, server, site};
+use crate::kit::{AMS, FRA, IAD, PDX, World, groups, site};
 
 /// The active site is the unique writable candidate: a second writable site of any role, or a writable site of another
 /// role, leaves it empty.
@@ -27,36 +25,6 @@ fn the_active_site_is_the_unique_writable_candidate() {
     }
     groups::status_of(&mut group, IAD).state = SiteState::Unreachable;
     assert_eq!(active(&group), None);
-}
-
-/// A replica with transactions that the primary lacks is blocked, one that replicates from the primary is converged,
-/// and any other is repointed. spec: PF-TOP-04
-#[test]
-fn a_replica_converges_on_the_primary() {
-    let (group, primary) = (groups::orders(), HolderIdentity::new(IAD.into(), server(IAD)));
-    let history = History::complete(&group, primary, &gtids(IAD, "1-10").parse().unwrap());
-    let set = |text: String| {
-        history.classify(SiteData {
-            server_uuid: server(FRA),
-            transactions: &text.parse().unwrap(),
-            problems: &[],
-        })
-    };
-    let behind = set(gtids(IAD, "1-7"));
-    let diverged = set(format!("{}:1-7,{}:1", server(IAD), server(FRA)));
-    let done = Convergence::Done(ConvergenceState::Converged, ConvergenceReason::DirectSource);
-    let blocked = Convergence::Done(ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
-    assert_eq!(decide_convergence(&behind, true, true), done);
-    assert_eq!(decide_convergence(&behind, true, false), Convergence::Repoint);
-    assert_eq!(
-        decide_convergence(&behind, false, true),
-        Convergence::Repoint,
-        "a chained source, though its threads run"
-    );
-    for (follows, running) in [(true, true), (true, false), (false, true), (false, false)] {
-        assert_eq!(decide_convergence(&diverged, follows, running), blocked);
-        assert_eq!(decide_convergence(&set(gtids(IAD, "1-11")), follows, running), blocked);
-    }
 }
 
 /// A site serves reads only if it is known to be read-only, replicating from the primary and within the lag limit. The

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, DatabaseError, DatabaseSession as _, FenceReadBack, GuardObservation, RoleLockAcquired,
-    ServerObservation, SessionSnapshot,
+    RoleStatements, ServerObservation, SessionSnapshot,
 };
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{DatabaseError, ReplicationSource};
+use bloodraven_ports::{DatabaseError, OutsideDonor, ReplicationSource};
 use bloodraven_types::reclone;
 
 use super::MysqlSession;
@@ -103,27 +103,26 @@ impl MysqlSession {
             .await
     }
 
-    /// Clones a server outside the group, as the replication account of `login`. The connection is encrypted, but the
-    /// donor's certificate is not verified.
-    ///
-    /// # Errors
-    /// If the clone fails, or the connection is lost.
-    pub async fn clone_from_outside(&self, host: &Host, port: u16, login: &MysqlOptions) -> Result<(), DatabaseError> {
+    /// The donor's address comes from this process's configuration and not from a group, so any host is allowed.
+    pub(super) async fn run_outside_clone(&self, donor: &OutsideDonor) -> Result<(), DatabaseError> {
+        let host = Host::parse(&donor.address.host).map_err(|error| DatabaseError::Refused {
+            site: self.connector.address.site.clone(),
+            statement: "CLONE INSTANCE".to_owned(),
+            code: 0,
+            detail: error.to_string(),
+        })?;
+        let login = MysqlOptions {
+            replication_user: donor.user.clone(),
+            replication_password: donor.password.clone(),
+            ..MysqlOptions::clone(&self.connector.options)
+        };
         self.send_clone(Statement::clone_from(
-            host,
-            port,
-            login,
+            &host,
+            donor.address.port,
+            &login,
             "SET GLOBAL clone_ssl_ca = ''; ",
         ))
         .await
-    }
-
-    /// Disconnects applications and replicas, and keeps them out until the server restarts.
-    ///
-    /// # Errors
-    /// If the server does not accept the statement.
-    pub async fn enable_offline_mode(&self) -> Result<(), DatabaseError> {
-        self.execute_change("SET GLOBAL offline_mode = ON").await
     }
 
     async fn send_clone(&self, statement: Statement) -> Result<(), DatabaseError> {

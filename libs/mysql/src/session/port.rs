@@ -9,7 +9,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{
     ApplicationSession, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack, GuardObservation, KillResult,
-    KillScope, LockWait, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation, SessionSnapshot,
+    KillScope, LockWait, OutsideDonor, ReplicationSource, RoleKey, RoleLockAcquired, RoleStatements, ServerAddress,
+    ServerObservation, SessionSnapshot,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
@@ -38,6 +39,10 @@ const HAS_TABLES_QUERY: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.
 impl DatabaseSession for MysqlSession {
     fn address(&self) -> &ServerAddress {
         &self.connector.address
+    }
+
+    fn role_statements(&mut self, _: RoleKey) -> &mut impl RoleStatements {
+        self
     }
 
     async fn observe(&mut self) -> Result<ServerObservation, DatabaseError> {
@@ -104,15 +109,6 @@ impl DatabaseSession for MysqlSession {
             .await
     }
 
-    async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
-        self.may_hold_role_lock = true;
-        self.take_over_role_lock().await
-    }
-
-    async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
-        self.lock_and_observe().await
-    }
-
     async fn is_role_lock_held(&mut self) -> Result<bool, DatabaseError> {
         let statement = Statement::read_only(format!("SELECT IS_USED_LOCK('{ROLE_LOCK}') IS NOT NULL AS is_held"));
         self.read(statement, self.statement_timeout(), |answer| {
@@ -123,42 +119,6 @@ impl DatabaseSession for MysqlSession {
 
     async fn protected_role_lock_holder(&mut self) -> Result<Option<ApplicationSession>, DatabaseError> {
         self.read_protected_holder().await
-    }
-
-    async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
-        if self.may_hold_role_lock {
-            self.run(Statement::read_only(release_statement())).await?;
-            self.may_hold_role_lock = false;
-        }
-        Ok(())
-    }
-
-    async fn observe_and_release_role_lock(&mut self) -> Result<ServerObservation, DatabaseError> {
-        self.observe_and_unlock().await
-    }
-
-    async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
-        match self.execute_change(FENCE).await {
-            Err(
-                error @ DatabaseError::Refused {
-                    code: LOCK_WAIT_TIMEOUT_ERROR,
-                    ..
-                },
-            ) => self.fence_past_event_scheduler(error).await,
-            outcome => outcome,
-        }
-    }
-
-    async fn fence_and_read_back(&mut self) -> Result<FenceReadBack, DatabaseError> {
-        self.fence_and_observe().await
-    }
-
-    async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
-        self.list_sessions_and_unfence(None).await
-    }
-
-    async fn make_writable_with_acks(&mut self, wait_count: u32) -> Result<Vec<ApplicationSession>, DatabaseError> {
-        self.list_sessions_and_unfence(Some(wait_count)).await
     }
 
     async fn observe_and_list_sessions(&mut self) -> Result<SessionSnapshot, DatabaseError> {
@@ -211,10 +171,6 @@ impl DatabaseSession for MysqlSession {
 
     async fn start_event_scheduler(&mut self) -> Result<(), DatabaseError> {
         self.execute_change("SET GLOBAL event_scheduler = ON").await
-    }
-
-    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
-        self.set_delay(seconds).await
     }
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {
@@ -286,25 +242,6 @@ impl DatabaseSession for MysqlSession {
         .await
     }
 
-    async fn require_semi_sync_acks(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
-        self.set_semi_sync(&semi_sync::enable_source_statement(wait_count))
-            .await
-    }
-
-    async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", enabled)
-            .await
-    }
-
-    async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.set_semi_sync_enabled("rpl_semi_sync_replica_enabled", enabled)
-            .await
-    }
-
-    async fn fence_with_unacknowledged_commits(&mut self) -> Result<(), DatabaseError> {
-        self.fence_without_acknowledgements().await
-    }
-
     async fn wait_for_executed(&mut self, gtid_set: &str, timeout: Duration) -> Result<bool, DatabaseError> {
         let statement = Statement::read_only(wait_query(gtid_set, timeout));
         let limit = timeout + self.statement_timeout();
@@ -325,21 +262,9 @@ impl DatabaseSession for MysqlSession {
             .await
     }
 
-    async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
-        self.execute_change("STOP REPLICA").await
-    }
-
     async fn has_unapplied_relay_log(&mut self) -> Result<bool, DatabaseError> {
         let channels = Statement::read_only(rows::CHANNELS_QUERY);
         self.read(channels, self.statement_timeout(), rows::is_behind).await
-    }
-
-    async fn kill_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
-        Self::kill_waiting_appliers(self).await
-    }
-
-    async fn repoint_receiver(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.start_receiving_from(source).await
     }
 
     async fn channel_tls(&mut self) -> Result<Option<ChannelTls>, DatabaseError> {
@@ -350,6 +275,120 @@ impl DatabaseSession for MysqlSession {
         let parse = |answer: &ResultSets| rows::rows(answer, 0).iter().map(examine::parse_grant).collect();
         let statement = Statement::read_only("SHOW GRANTS");
         self.read(statement, self.statement_timeout(), parse).await.map(Some)
+    }
+
+    async fn raise_connection_limit(&mut self, duration: Duration) -> Result<(), DatabaseError> {
+        self.admit_more_connections(duration).await
+    }
+
+    async fn binlog_bytes_written(&mut self) -> Result<u64, DatabaseError> {
+        let statement = Statement::read_only(
+            "SELECT COALESCE(MAX(sum_number_of_bytes_write), 0) AS written \
+             FROM performance_schema.file_summary_by_event_name WHERE event_name = 'wait/io/file/sql/binlog'",
+        );
+        self.read(statement, self.statement_timeout(), |answer| {
+            column(only_row(answer, 0)?, "written")
+        })
+        .await
+    }
+
+    async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
+        self.read(
+            Statement::read_only(examine::EVENTS_QUERY),
+            self.statement_timeout(),
+            examine::parse_events,
+        )
+        .await
+    }
+
+    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
+        self.read_clone_progress().await
+    }
+
+    async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
+        self.read_table_inventory().await
+    }
+}
+
+impl RoleStatements for MysqlSession {
+    async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
+        self.may_hold_role_lock = true;
+        self.take_over_role_lock().await
+    }
+
+    async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
+        self.lock_and_observe().await
+    }
+
+    async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
+        if self.may_hold_role_lock {
+            self.run(Statement::read_only(release_statement())).await?;
+            self.may_hold_role_lock = false;
+        }
+        Ok(())
+    }
+
+    async fn observe_and_release_role_lock(&mut self) -> Result<ServerObservation, DatabaseError> {
+        self.observe_and_unlock().await
+    }
+
+    async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
+        match self.execute_change(FENCE).await {
+            Err(
+                error @ DatabaseError::Refused {
+                    code: LOCK_WAIT_TIMEOUT_ERROR,
+                    ..
+                },
+            ) => self.fence_past_event_scheduler(error).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn fence_and_read_back(&mut self) -> Result<FenceReadBack, DatabaseError> {
+        self.fence_and_observe().await
+    }
+
+    async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        self.list_sessions_and_unfence(None).await
+    }
+
+    async fn make_writable_with_acks(&mut self, wait_count: u32) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        self.list_sessions_and_unfence(Some(wait_count)).await
+    }
+
+    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
+        self.set_delay(seconds).await
+    }
+
+    async fn require_semi_sync_acks(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
+        self.set_semi_sync(&semi_sync::enable_source_statement(wait_count))
+            .await
+    }
+
+    async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
+        self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", enabled)
+            .await
+    }
+
+    async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
+        self.set_semi_sync_enabled("rpl_semi_sync_replica_enabled", enabled)
+            .await
+    }
+
+    async fn fence_with_unacknowledged_commits(&mut self) -> Result<(), DatabaseError> {
+        self.fence_without_acknowledgements().await
+    }
+
+    async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
+        self.execute_change("STOP REPLICA").await
+    }
+
+    async fn kill_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
+        Self::kill_waiting_appliers(self).await
+    }
+
+    async fn repoint_receiver(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+        self.start_receiving_from(source).await
     }
 
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
@@ -368,21 +407,6 @@ impl DatabaseSession for MysqlSession {
         self.replicate_from(source, expendable).await
     }
 
-    async fn raise_connection_limit(&mut self, duration: Duration) -> Result<(), DatabaseError> {
-        self.admit_more_connections(duration).await
-    }
-
-    async fn binlog_bytes_written(&mut self) -> Result<u64, DatabaseError> {
-        let statement = Statement::read_only(
-            "SELECT COALESCE(MAX(sum_number_of_bytes_write), 0) AS written \
-             FROM performance_schema.file_summary_by_event_name WHERE event_name = 'wait/io/file/sql/binlog'",
-        );
-        self.read(statement, self.statement_timeout(), |answer| {
-            column(only_row(answer, 0)?, "written")
-        })
-        .await
-    }
-
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
         self.start_applier(drop_delay).await
     }
@@ -399,25 +423,8 @@ impl DatabaseSession for MysqlSession {
         self.execute_change("START REPLICA").await
     }
 
-    async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
-        self.read(
-            Statement::read_only(examine::EVENTS_QUERY),
-            self.statement_timeout(),
-            examine::parse_events,
-        )
-        .await
-    }
-
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
         self.run(Statement::enable_event(event)).await.map(drop)
-    }
-
-    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
-        self.read_clone_progress().await
-    }
-
-    async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
-        self.read_table_inventory().await
     }
 
     async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {
@@ -430,6 +437,14 @@ impl DatabaseSession for MysqlSession {
 
     async fn disable_offline_mode(&mut self) -> Result<(), DatabaseError> {
         self.execute_change("SET GLOBAL offline_mode = OFF").await
+    }
+
+    async fn enable_offline_mode(&mut self) -> Result<(), DatabaseError> {
+        self.execute_change("SET GLOBAL offline_mode = ON").await
+    }
+
+    async fn clone_from_outside(&mut self, donor: &OutsideDonor) -> Result<(), DatabaseError> {
+        self.run_outside_clone(donor).await
     }
 }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bloodraven_lab::{FaultNetwork, Lab, LinkFault, LinkRule, MysqlAccount};
 use bloodraven_mysql::{MysqlDatabase, MysqlSession};
-use bloodraven_ports::{ApplicationSession, Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
+use bloodraven_ports::{
+    ApplicationSession, Database as _, DatabaseError, DatabaseSession as _, RoleStatements, ServerAddress,
+};
 use mysql_async::prelude::Queryable as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_lab::Lab;
 use bloodraven_mysql::MysqlSession;
-use bloodraven_ports::{BlockingSession, DatabaseError, DatabaseSession as _};
+use bloodraven_ports::{BlockingSession, DatabaseError, DatabaseSession as _, RoleStatements};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 

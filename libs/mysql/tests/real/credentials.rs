@@ -3,7 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use bloodraven_mysql::{MysqlDatabase, MysqlOptions};
-use bloodraven_ports::{AllowedHosts, Database as _, DatabaseError, DatabaseSession as _, Password, ReplicationSource};
+use bloodraven_ports::{
+    AllowedHosts, Database as _, DatabaseError, DatabaseSession as _, Password, ReplicationSource, RoleStatements,
+};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{REPLICA, SOURCE, address, one_server, options, root, session_with, two_servers};

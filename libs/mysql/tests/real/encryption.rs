@@ -6,7 +6,7 @@ use std::process::Command;
 
 use bloodraven_lab::Lab;
 use bloodraven_mysql::{ClientTls, MysqlDatabase, MysqlOptions, MysqlSession, ReplicationTls};
-use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ReplicationSource};
+use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ReplicationSource, RoleStatements};
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use mysql_async::prelude::Queryable as _;
 

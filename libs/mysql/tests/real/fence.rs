@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_lab::{AfterRejection, MysqlAccount, Wait, Writer, WriterOptions};
 use bloodraven_mysql::MysqlSession;
-use bloodraven_ports::{DatabaseError, DatabaseSession as _, LocalDatabase as _};
+use bloodraven_ports::{DatabaseError, DatabaseSession as _, LocalDatabase as _, RoleStatements};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bloodraven_lab::Lab;
 use bloodraven_mysql::{LocalOptions, LocalServer};
-use bloodraven_ports::DatabaseSession as _;
 use bloodraven_ports::LocalDatabase as _;
+use bloodraven_ports::{DatabaseSession as _, RoleStatements};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 

@@ -1,6 +1,6 @@
 //! The checks of admission and the fencer for cases in which MySQL's settings do not guarantee what they suggest.
 
-use bloodraven_ports::DatabaseSession as _;
+use bloodraven_ports::{DatabaseSession as _, RoleStatements};
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::reclone::GIVEN_UP;
 use mysql_async::prelude::Queryable as _;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::DatabaseSession as _;
+use bloodraven_ports::{DatabaseSession as _, RoleStatements};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{

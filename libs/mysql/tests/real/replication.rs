@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_lab::{Lab, ProcessName};
 use bloodraven_mysql::{MysqlOptions, MysqlSession, ReplicationTls};
-use bloodraven_ports::{DatabaseError, DatabaseSession as _, ReplicationSource};
+use bloodraven_ports::{DatabaseError, DatabaseSession as _, ReplicationSource, RoleStatements};
 use bloodraven_types::ServerUuid;
 use bloodraven_types::tls::ChannelTls;
 use mysql_async::prelude::Queryable as _;

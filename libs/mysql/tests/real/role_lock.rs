@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_lab::{FaultNetwork, LinkFault, LinkRule};
 use bloodraven_mysql::MysqlDatabase;
-use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
+use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, RoleStatements, ServerAddress};
 use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use bloodraven_lab::Lab;
 use bloodraven_mysql::MysqlSession;
-use bloodraven_ports::{DatabaseError, DatabaseSession as _, LocalDatabase as _};
+use bloodraven_ports::{DatabaseError, DatabaseSession as _, LocalDatabase as _, RoleStatements};
 use mysql_async::prelude::Queryable as _;
 use tokio::task::JoinHandle;
 

@@ -3,7 +3,9 @@
 use std::net::{IpAddr, Ipv6Addr, TcpListener};
 
 use bloodraven_mysql::{ClientTls, MysqlDatabase, MysqlOptions};
-use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ReplicationSource, ServerAddress};
+use bloodraven_ports::{
+    Database as _, DatabaseError, DatabaseSession as _, ReplicationSource, RoleStatements, ServerAddress,
+};
 use bloodraven_types::observation::Channel;
 use bloodraven_types::tls::TlsMode;
 use mysql_async::Conn;

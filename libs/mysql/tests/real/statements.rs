@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_lab::ProcessName;
 use bloodraven_mysql::MysqlOptions;
-use bloodraven_ports::{DatabaseError, DatabaseSession as _};
+use bloodraven_ports::{DatabaseError, DatabaseSession as _, RoleStatements};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 

@@ -82,6 +82,16 @@ impl DatabaseError {
     /// The placeholder for the statement when the server rejects the login.
     pub const LOGIN_STATEMENT: &'static str = "(connect)";
 
+    /// The error for a change that was not sent, because the session does not hold the role lock.
+    pub fn without_role_lock(site: &SiteName) -> Self {
+        Self::Refused {
+            site: site.clone(),
+            statement: "(change the role or the channel)".to_owned(),
+            code: 0,
+            detail: "the session does not hold the role lock".to_owned(),
+        }
+    }
+
     /// Whether the server did not respond at all. Such an error counts towards a loss window.
     pub const fn is_unresponsive(&self) -> bool {
         match self {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::observation::ServerObservation;
 
+use super::address::ReplicationSource;
 use super::error::DatabaseError;
+use crate::password::Password;
 
 /// An application's session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,17 @@ pub enum KillScope {
 pub struct RoleLockAcquired {
     /// The previous holder's session, if it had to be killed.
     pub killed_holder: Option<u64>,
+}
+
+/// A server outside the group that a site clones.
+#[derive(Clone, Debug)]
+pub struct OutsideDonor {
+    /// Its address.
+    pub address: ReplicationSource,
+    /// An account with `BACKUP_ADMIN`.
+    pub user: String,
+    /// The account's password.
+    pub password: Password,
 }
 
 /// A server's state right after a fence.

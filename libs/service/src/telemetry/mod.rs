@@ -76,11 +76,11 @@ const PANIC_EXIT_CODE: i32 = 70;
 ///
 /// [`TelemetryError`] if the filter is invalid or logging was already initialized.
 pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
+    let directives = translate_renamed_targets(&config.filter) + &config.filter;
     let filter = EnvFilter::builder()
         .parse(format!(
-            "{QUIET_CLIENTS_FILTER},{}{}",
-            translate_renamed_targets(&config.filter),
-            config.filter
+            "{QUIET_CLIENTS_FILTER},{}{directives}",
+            translate_moved_modules(&directives)
         ))
         .map_err(|source| TelemetryError::Filter {
             filter: config.filter.clone(),
@@ -105,6 +105,29 @@ pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
         .try_init()?;
     std::panic::set_hook(Box::new(exit_on_panic));
     Ok(())
+}
+
+/// Repeats each directive for the modules that have moved out of its target, each followed by a comma.
+fn translate_moved_modules(filter: &str) -> String {
+    let manager = "bloodraven_controllers::topology_manager";
+    let mut added = String::new();
+    for tail in filter
+        .split(',')
+        .filter_map(|directive| directive.trim().strip_prefix(manager))
+    {
+        let (module, rest) = tail.split_at(tail.find(['=', '[']).unwrap_or(tail.len()));
+        let places = match module.split("::").nth(1) {
+            None | Some("converge" | "semi_sync") => vec!["bloodraven_controllers::replica".to_owned()],
+            Some("group") => vec![format!("{manager}::observe::topology")],
+            Some("site") => vec![
+                format!("{manager}::observe::probes"),
+                format!("{manager}::repair::replicas"),
+            ],
+            Some(_) => Vec::from(["observe", "repair", "commands"].map(|job| format!("{manager}::{job}{module}"))),
+        };
+        added.extend(places.iter().map(|place| format!("{place}{rest},")));
+    }
+    added
 }
 
 /// Rewrites the directives that name a moved crate to its current module, each followed by a comma.
@@ -145,7 +168,27 @@ fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use super::translate_renamed_targets;
+    use super::{translate_moved_modules, translate_renamed_targets};
+
+    /// A directive for the topology manager, or for one of its modules in an earlier release, still selects the same messages.
+    #[test]
+    fn a_filter_follows_moved_modules() {
+        for (old, new) in [
+            ("", "replica"),
+            ("::converge::repoint", "replica"),
+            ("::group", "topology_manager::observe::topology"),
+            ("::end_lease::start", "topology_manager::commands::end_lease::start"),
+        ] {
+            let added = translate_moved_modules(&translate_renamed_targets(&format!(
+                "bloodraven_topology_manager{old}=debug"
+            )));
+            assert!(
+                added.contains(&format!("bloodraven_controllers::{new}=debug,")),
+                "{added}"
+            );
+        }
+        assert_eq!(translate_moved_modules("info,bloodraven_fencer=debug"), "");
+    }
 
     /// A directive for a component also applies to its logic in the controllers crate. Other directives are not
     /// rewritten.

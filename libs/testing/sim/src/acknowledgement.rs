@@ -105,6 +105,7 @@ impl WorldState {
     pub(crate) fn acknowledge_to_client(&mut self, site: &SiteName, transaction: Transaction) {
         self.record_acknowledged(site, transaction);
         self.check_write_permission(site);
+        self.check_restored_write(site, transaction);
         self.record_event(|| Event::Acknowledged(site.clone(), transaction));
     }
 }

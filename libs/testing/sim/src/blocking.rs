@@ -62,6 +62,7 @@ impl Statement {
             | Self::ScheduledEvents
             | Self::PrepareForClone
             | Self::CloneFrom(_)
+            | Self::EnableOfflineMode
             | Self::DisableOfflineMode => None,
         }
     }

@@ -83,6 +83,7 @@ impl WorldState {
             Statement::StartReplica => server.start_replica(up_at).map_err(refuse)?,
             Statement::EnableEvent(event) => server.enable_event(event),
             Statement::PrepareForClone => server.prepare_for_clone(call.session, now).map_err(refuse)?,
+            Statement::EnableOfflineMode => server.go_offline(),
             Statement::DisableOfflineMode => server.offline_mode &= leaves_shut,
         }
         Ok(Response::Done)
@@ -93,8 +94,12 @@ impl WorldState {
         let now = self.now;
         let kind = Kind::CloneFrom;
         let wanted = (source.host.clone(), source.port);
-        let donor = self.servers.values().find(|server| server.address == wanted);
-        let donor = donor.filter(|donor| self.can_send_to(donor, &call.site)).cloned();
+        let donor = self
+            .servers
+            .values()
+            .chain(&self.restore.donor)
+            .find(|server| server.address == wanted);
+        let donor = donor.filter(|donor| self.is_reachable_from(donor, &call.site)).cloned();
         let Some(server) = self.servers.get_mut(&call.site) else {
             return Err(no_response_error(&call.site, kind, "there is no such server"));
         };

@@ -105,6 +105,8 @@ pub enum Event {
     PrimaryObserved(String),
     /// An emergency failover record was announced.
     Emergency(RunRef, EmergencyPhase, String),
+    /// A restore reported its progress or its result.
+    Restore(String),
     /// A commit was acknowledged to a client.
     Acknowledged(SiteName, Transaction),
     /// A process crashed.

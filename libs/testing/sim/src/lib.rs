@@ -42,6 +42,7 @@ pub mod random;
 mod replica;
 mod replication;
 mod requests;
+mod restore_state;
 pub mod scenario;
 mod semi_sync;
 pub mod server;

@@ -31,8 +31,15 @@ impl WorldState {
         }
     }
 
-    /// Whether the source's commits reach the site. A server that is down receives nothing.
+    /// Whether the source's commits reach the site. It refuses a replica that lacks transactions which are in no binary log.
     pub(crate) fn can_send_to(&self, source: &Server, site: &SiteName) -> bool {
+        let has_purged = |server: &Server| server.executed.contains(&source.purged);
+        self.is_reachable_from(source, site)
+            && (source.purged.is_empty() || self.servers.get(site).is_some_and(has_purged))
+    }
+
+    /// A server that is down receives nothing.
+    pub(crate) fn is_reachable_from(&self, source: &Server, site: &SiteName) -> bool {
         let is_down = self
             .servers
             .get(site)

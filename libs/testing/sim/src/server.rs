@@ -129,6 +129,8 @@ pub struct Server {
     pub(crate) waiting: Vec<CommittedTransaction>,
     /// The executed GTID set. Unlike `commits`, it includes transactions from before the simulation.
     pub(crate) executed: GtidSet,
+    /// The part of `executed` that a restore has added with `gtid_purged`.
+    pub(crate) purged: GtidSet,
     /// The effect of the transactions in `executed`.
     pub(crate) contents: Contents,
     /// The first applied transaction whose before image did not match.
@@ -172,6 +174,7 @@ impl Server {
             role_lock_holder_killable: true,
             waiting: Vec::new(),
             executed: GtidSet::new(),
+            purged: GtidSet::new(),
             contents: Contents::default(),
             first_conflict: None,
             without_gtid: BTreeSet::new(),
@@ -257,6 +260,8 @@ impl Server {
     /// Copies the donor's data and channels, then restarts. The server keeps its own UUID.
     pub(crate) fn become_clone_of(&mut self, donor: &Self, at: Duration) {
         self.executed = donor.executed.clone();
+        self.purged.clone_from(&donor.purged);
+        self.examination.gtid_purged = donor.purged.to_string();
         self.contents = donor.contents;
         self.without_gtid.clone_from(&donor.without_gtid);
         self.commits.clone_from(&donor.commits);

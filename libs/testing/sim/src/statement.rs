@@ -45,6 +45,7 @@ pub enum Kind {
     EnableEvent,
     PrepareForClone,
     CloneFrom,
+    EnableOfflineMode,
     DisableOfflineMode,
 }
 
@@ -84,6 +85,7 @@ pub(crate) enum Statement {
     EnableEvent(ScheduledEvent),
     PrepareForClone,
     CloneFrom(ReplicationSource),
+    EnableOfflineMode,
     DisableOfflineMode,
 }
 
@@ -161,6 +163,7 @@ impl Kind {
             | Self::StartReplica
             | Self::ApplyRelayLog
             | Self::PrepareForClone
+            | Self::EnableOfflineMode
             | Self::CloneFrom => true,
             Self::Open
             | Self::Observe
@@ -233,6 +236,7 @@ impl Kind {
             Self::EnableEvent => "ALTER EVENT ENABLE",
             Self::PrepareForClone => "SELECT GET_LOCK('bloodraven.clone')",
             Self::CloneFrom => "CLONE INSTANCE",
+            Self::EnableOfflineMode => "SET GLOBAL offline_mode = ON",
             Self::DisableOfflineMode => "SET GLOBAL offline_mode = OFF",
         }
     }
@@ -271,6 +275,7 @@ impl Statement {
             Self::EnableEvent(_) => Kind::EnableEvent,
             Self::PrepareForClone => Kind::PrepareForClone,
             Self::CloneFrom(_) => Kind::CloneFrom,
+            Self::EnableOfflineMode => Kind::EnableOfflineMode,
             Self::DisableOfflineMode => Kind::DisableOfflineMode,
         }
     }

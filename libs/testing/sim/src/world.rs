@@ -24,6 +24,7 @@ use crate::network::{Network, Node};
 use crate::processes::control::Control;
 use crate::published::PublishedState;
 use crate::random::Random;
+use crate::restore_state::RestoreState;
 use crate::scenario::DisturbanceKind;
 use crate::server::{Server, Transaction};
 use crate::sidecar_queue::SidecarQueue;
@@ -79,6 +80,7 @@ pub struct WorldState {
     /// By how much a process's wall clock is ahead or behind, in milliseconds.
     pub(crate) skews: BTreeMap<&'static str, i64>,
     pub(crate) history: History,
+    pub(crate) restore: RestoreState,
     /// The wall clock at the beginning.
     pub(crate) began: Timestamp,
     pub(crate) random: Random,
@@ -116,6 +118,7 @@ pub struct WorldState {
 pub(crate) enum Trigger {
     Planned(Phase),
     Emergency(EmergencyPhase),
+    Restore(&'static str),
 }
 
 /// A scheduled event.
@@ -167,6 +170,7 @@ impl World {
             processes: BTreeMap::new(),
             skews: BTreeMap::new(),
             history: History::default(),
+            restore: RestoreState::default(),
             began: Timestamp::from_unix_seconds(1_776_000_000),
             random,
             now: Duration::ZERO,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_ports::{
-    Bus, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress, StoreError,
+    Bus, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, RoleStatements, ServerAddress,
+    StoreError,
 };
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::bus::{Body, Subscription};

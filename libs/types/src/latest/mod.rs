@@ -18,7 +18,7 @@ pub use data_problems::{DataProblems, ServerProblems};
 pub use events::{AddedEventReason, AnyEventReason};
 pub use sidecar::{SidecarReport, UnfencedShutdown};
 pub use spec::SpecAdditions;
-pub use status::{ARCHIVING_CONDITION, StatusAdditions};
+pub use status::{ARCHIVING_CONDITION, SpareAckers, StatusAdditions};
 
 /// The group that the components work with.
 pub type Group = ExtendedGroup;

@@ -20,4 +20,30 @@ pub struct StatusAdditions {
     /// Summaries of the last five rewinds, clones and restores, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub operations: Vec<crate::history::OperationSummary>,
+    /// The acknowledgers that a planned failover last chose to attach to its target before the fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spare_ackers: Option<SpareAckers>,
+}
+
+/// The sites that one planned failover may have attached to its target. If the run promotes nothing, they return to the
+/// primary even if a write that was forced on the target has reached them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SpareAckers {
+    /// The run.
+    #[serde(rename = "runID")]
+    pub run_id: crate::RunId,
+    /// The sites.
+    #[serde(default)]
+    pub sites: Vec<crate::SiteName>,
+}
+
+impl SpareAckers {
+    /// An entry without sites.
+    pub const fn new(run_id: crate::RunId) -> Self {
+        Self {
+            run_id,
+            sites: Vec::new(),
+        }
+    }
 }

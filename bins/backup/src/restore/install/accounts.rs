@@ -8,14 +8,11 @@ mod restrictions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, anyhow};
-use bloodraven_failover::restore;
 use bloodraven_mysql::{Administrator, GUARD_SCHEMA, TextRows};
-use bloodraven_ports::DatabaseSession as _;
-use bloodraven_types::latest::Group;
 use bloodraven_types::sql::quoted;
 use tokio::time::timeout;
 
-use super::record;
+use super::attempt::STATEMENT_TIMEOUT;
 use super::site::{self, Site};
 use crate::sql;
 use crate::task::Task;
@@ -39,30 +36,12 @@ const MAX_NAMES: usize = 20;
 type Row = BTreeMap<String, Option<String>>;
 
 /// The rows of each table. They include password hashes, and must not be logged.
-pub(super) struct Accounts(BTreeMap<&'static str, TextRows>);
+pub(crate) struct Accounts(BTreeMap<&'static str, TextRows>);
 
 impl Accounts {
-    /// Reads the primary's accounts or, once a site is restored, those that it was given.
-    pub(super) async fn read(group: &Group, sites: &mut [Site<'_>]) -> Result<Self> {
-        let site = sites.iter_mut().max_by_key(|site| {
-            // A primary on a new volume has lost the accounts that its replicas still have.
-            let is_primary = record::last_primary(group) == Some(site.name())
-                && (group.status.lineage.first()).is_none_or(|last| last.server_uuid == site.seen.server_uuid);
-            (
-                !restore::has_missed(group, &site.executed),
-                is_primary,
-                site.executed.count(),
-            )
-        });
-        let site = site.context("every site is paused")?;
-        // An earlier attempt has shut out the replication account too.
-        let is_closed = site.seen.offline_mode && restore::unfinished(group).is_some();
-        if is_closed {
-            site.fence().await?;
-            site.session.disable_offline_mode().await?;
-        }
+    pub(super) async fn read(site: &Site<'_>) -> Result<Self> {
         let read = async {
-            let mut session = site.connect_as_replica().await?;
+            let mut session = site::connect_as_replica(site).await?;
             session
                 .query("SET time_zone = '+00:00'; START TRANSACTION WITH CONSISTENT SNAPSHOT")
                 .await?;
@@ -76,10 +55,7 @@ impl Accounts {
             session.close().await;
             Ok(Self(tables))
         };
-        let read = timeout(site::STATEMENT_TIMEOUT, read).await;
-        if is_closed {
-            site.close().await?;
-        }
+        let read = timeout(STATEMENT_TIMEOUT, read).await;
         read.unwrap_or_else(|_| Err(anyhow!("it does not respond")))
             .with_context(|| format!("cannot read the accounts of \"{}\"", site.name()))
     }

@@ -2,27 +2,27 @@
 
 use std::net::IpAddr;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bloodraven_archive::Plan;
 use bloodraven_bucket::Bucket;
 use bloodraven_gtid::GtidSet;
-use bloodraven_mysql::{
-    Administrator, AdministratorError, GUARD_EVENT, GUARD_SCHEMA, Host, MysqlOptions, MysqlSession,
-};
-use bloodraven_ports::DatabaseError;
+use bloodraven_mysql::{Administrator, AdministratorError, GUARD_EVENT, GUARD_SCHEMA, Host};
+use bloodraven_ports::{OutsideDonor, ReplicationSource};
 use bloodraven_types::sql::quoted;
 use secrecy::ExposeSecret as _;
+use tokio::time::timeout;
 
 use super::accounts::{self, Accounts};
+use super::attempt::STATEMENT_TIMEOUT;
 use super::clone_size::CloneSize;
+use super::site::{self, Site};
 use crate::restore::rebuild;
 use crate::scratch::{self, ACCOUNT, Scratch, check, disk};
 use crate::sql;
 use crate::task::Task;
 
 /// A clone requires these to be equal, although the files do not depend on them.
-pub(super) const COMPARED_SETTINGS: [&str; 3] =
-    ["character_set_server", "collation_server", "character_set_filesystem"];
+const COMPARED_SETTINGS: [&str; 3] = ["character_set_server", "collation_server", "character_set_filesystem"];
 
 const OPTIONS: [&str; 6] = [
     "--skip-networking=OFF",
@@ -40,23 +40,12 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const CANNOT_CREATE_DIRECTORY: u16 = 1006;
 /// `ER_CLONE_TOO_MANY_CONCURRENT_CLONES`.
 const TOO_MANY_CLONES: u16 = 3634;
-/// `ER_CLONE_DISK_SPACE`.
-const NO_SPACE_FOR_CLONE: u16 = 3873;
-/// How the server quotes `ENOSPC`.
-const NO_SPACE_ON_DEVICE: &str = "errno: 28 ";
 
-/// A site's volume has no room for the clone.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct VolumeTooSmall(String);
-
-pub(super) struct Donor {
+pub(crate) struct Donor {
     pub(super) size: CloneSize,
     scratch: Scratch,
-    host: Host,
-    port: u16,
     /// The sites cannot verify this server's certificate, so they log in with a password that is valid nowhere else.
-    login: MysqlOptions,
+    pub(super) login: OutsideDonor,
 }
 
 impl Donor {
@@ -120,22 +109,23 @@ impl Donor {
             .query(&account)
             .await
             .context("cannot create the donor's account")?;
-        let login = MysqlOptions {
-            replication_user: ACCOUNT.to_owned(),
-            replication_password: password.into(),
-            ..task.clients.mysql.clone()
+        let login = OutsideDonor {
+            address: ReplicationSource {
+                host: host.as_str().to_owned(),
+                port,
+            },
+            user: ACCOUNT.to_owned(),
+            password: password.into(),
         };
         Ok(Self {
             size: CloneSize::read(&mut scratch.session, file_bytes).await?,
             scratch,
-            host,
-            port,
             login,
         })
     }
 
-    pub(super) fn address(&self) -> String {
-        format!("{}:{}", self.host.as_str(), self.port)
+    fn address(&self) -> String {
+        format!("{}:{}", self.login.address.host, self.login.address.port)
     }
 
     pub(super) async fn adopt(&mut self, task: &Task, accounts: &Accounts) -> Result<()> {
@@ -168,21 +158,43 @@ impl Donor {
         Ok(())
     }
 
-    pub(super) async fn imitate(&mut self, settings: &[(&str, String)]) -> Result<()> {
-        for (name, value) in settings {
+    pub(super) async fn imitate(&mut self, site: &Site<'_>) -> Result<()> {
+        for (name, value) in site::read_variables(site, &COMPARED_SETTINGS).await? {
             self.scratch
                 .session
-                .query(&format!("SET GLOBAL {name} = {}", quoted(value)))
+                .query(&format!("SET GLOBAL {name} = {}", quoted(&value)))
                 .await?;
         }
         Ok(())
+    }
+
+    /// Returns false if the site is busy with another clone.
+    pub(super) async fn rehearse(&mut self, site: &Site<'_>) -> Result<bool> {
+        // The replication account cannot log in to a site that a reclone has closed.
+        if site.seen.offline_mode {
+            return Ok(true);
+        }
+        self.imitate(site).await?;
+        let rehearsal = async {
+            let (mut controller, mut replication) = (site::connect(site).await?, site::connect_as_replica(site).await?);
+            self.clone_into_nothing(&mut controller, &mut replication).await
+        };
+        let result = timeout(STATEMENT_TIMEOUT, rehearsal).await;
+        result.unwrap_or_else(|_| Err(anyhow!("the connection timed out"))).map_err(|error| {
+            anyhow!(
+                "\"{}\" cannot clone the restored copy at {}: {error:#}; check that it can reach backup.donor-host, and that \
+                 backup.mysqld has its version",
+                site.name(),
+                self.address()
+            )
+        })
     }
 
     /// Clones into a directory that cannot exist. MySQL finds that out only after it has logged in to the donor, and compared
     /// versions, plugins and settings. Returns false if the recipient is busy with another clone.
     ///
     /// Both sessions are with the recipient. Only the replication account may clone into a directory.
-    pub(super) async fn rehearse(
+    async fn clone_into_nothing(
         &self,
         controller: &mut Administrator,
         replication: &mut Administrator,
@@ -193,9 +205,9 @@ impl Donor {
         );
         let clone = format!(
             "CLONE INSTANCE FROM {ACCOUNT}@{}:{} IDENTIFIED BY {} DATA DIRECTORY = '/dev/null/bloodraven-rehearsal' REQUIRE SSL",
-            quoted(self.host.as_str()),
-            self.port,
-            quoted(self.login.replication_password.current().expose_secret()),
+            quoted(&self.login.address.host),
+            self.login.address.port,
+            quoted(self.login.password.current().expose_secret()),
         );
         controller.query(&settings).await?;
         let result = replication.query(&clone).await;
@@ -210,19 +222,6 @@ impl Donor {
             }) => Ok(false),
             Err(error) => Err(error.into()),
             Ok(_) => bail!("it reports a clone into /dev/null"),
-        }
-    }
-
-    /// Only the restarted recipient shows whether the clone has succeeded.
-    pub(super) async fn clone_into(&self, recipient: &MysqlSession) -> Result<()> {
-        match recipient.clone_from_outside(&self.host, self.port, &self.login).await {
-            Err(DatabaseError::Refused { code, detail, .. })
-                if code == NO_SPACE_FOR_CLONE || detail.contains(NO_SPACE_ON_DEVICE) =>
-            {
-                bail!(VolumeTooSmall(detail.trim_end_matches('.').to_owned()))
-            }
-            Err(DatabaseError::Refused { code, detail, .. }) => bail!("the clone failed with error {code}: {detail}"),
-            Ok(()) | Err(_) => Ok(()),
         }
     }
 }

@@ -7,8 +7,9 @@ use anyhow::{Context as _, Error, Result, anyhow, ensure};
 use bloodraven_mysql::{Administrator, FreeSpace};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::attempt::STATEMENT_TIMEOUT;
 use super::clone_size::{CloneSize, read_redo_bytes};
-use super::site::{STATEMENT_TIMEOUT, Site};
+use super::site::{self, Site};
 use crate::sql;
 use crate::task::Task;
 
@@ -49,7 +50,7 @@ pub(super) async fn require_room(task: &Task, size: CloneSize) -> Result<()> {
     let sites = Site::open_all(task, &task.clients.group().await?).await?;
     let (mut volumes, deadline) = (BTreeMap::<_, Volume>::new(), Instant::now() + REPORT_TIMEOUT);
     for site in &sites {
-        let read = async { read_redo_bytes(&mut site.connect().await?).await };
+        let read = async { read_redo_bytes(&mut site::connect(site).await?).await };
         let redo_bytes = timeout(STATEMENT_TIMEOUT, read)
             .await
             .with_context(|| format!("\"{}\" does not respond", site.name()))??;
@@ -80,7 +81,7 @@ pub(super) async fn require_room(task: &Task, size: CloneSize) -> Result<()> {
 /// The free space, and the bytes that a clone frees before it copies anything.
 async fn measure(site: &Site<'_>, deadline: Instant) -> Result<(FreeSpace, u64)> {
     let read = async {
-        let mut session = site.connect().await?;
+        let mut session = site::connect(site).await?;
         // In this order, what the server writes meanwhile is not counted twice.
         let dropped_bytes = read_dropped_bytes(&mut session).await?;
         loop {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bloodraven_archive::{Entry, Owner, Plan, Promotion, Restored};
 use bloodraven_bucket::Bucket;
+use bloodraven_controllers::restore::read_claim;
 use bloodraven_failover::lineage;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
@@ -13,7 +14,6 @@ use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use tokio::time::{Instant, sleep};
 
-use super::claim;
 use crate::archiver;
 use crate::task::Task;
 
@@ -150,7 +150,7 @@ pub(super) async fn begin(
         return Ok(entries);
     }
     let restored = Restored {
-        owner: Owner::from(&claim::read(task).await?),
+        owner: Owner::from(&read_claim(task).await?),
         primary: Promotion {
             site: primary.site.to_string(),
             server_uuid: primary.server_uuid.to_string(),

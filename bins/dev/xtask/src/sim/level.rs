@@ -24,7 +24,7 @@ struct Campaign {
     distinct_outcomes: usize,
 }
 
-const CAMPAIGNS: [Campaign; 5] = [
+const CAMPAIGNS: [Campaign; 6] = [
     Campaign {
         kind: "planned",
         seeds: 20_000,
@@ -54,6 +54,12 @@ const CAMPAIGNS: [Campaign; 5] = [
         seeds: 3_000,
         outcome_shares: &[],
         distinct_outcomes: 0,
+    },
+    Campaign {
+        kind: "restore",
+        seeds: 3_000,
+        outcome_shares: &[("restored, 1 writer", 50), ("given back, 1 writer", 2)],
+        distinct_outcomes: 3,
     },
 ];
 

@@ -8,7 +8,7 @@ use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
 use bloodraven_failover::status::readiness::{is_failing_over, reason};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::emergency::EmergencyResult;
 use bloodraven_types::enums::{
@@ -147,7 +147,7 @@ fn describe_controllers(group: &Group, liveness: &Liveness, now: Timestamp) -> R
 
 /// Describes a primary that is writable, and still fails applications.
 fn describe_blocked_primary(group: &Group) -> Option<Report> {
-    let primary = published_primary(group).filter(|_| !is_failing_over(group))?;
+    let primary = primary::published(group).filter(|_| !is_failing_over(group))?;
     let status = fitness::status_of(group, primary).filter(|site| site.state == SiteState::Writable)?;
     let codes = [code::COMMITS_BLOCKED, code::TOO_MANY_CONNECTIONS];
     let problem = codes
@@ -172,7 +172,7 @@ fn describe_failover_obstacle(group: &Group) -> Option<Report> {
     (found.status == "False" && !covered.contains(&found.reason.as_str())).then(|| {
         let state = format!(
             "the group would not fail over promptly if {} died now ({})",
-            published_primary(group).map_or("its primary", |site| site.as_str()),
+            primary::published(group).map_or("its primary", |site| site.as_str()),
             found.reason
         );
         Report::block(

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ServerAddress};
 use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, GroupKey, ServerUuid, SiteName, SiteRole};
 
 use super::{Blocked, HeldClaim, address, take_claim};
 use crate::common::fence_blockers::ClearedBlockers;
+use crate::common::role_lock::LockedSession;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 use crate::common::{kills, lease, probe};
@@ -47,13 +48,11 @@ pub async fn fence_foreign<P: Ports>(
     // Check before taking the lock, which would kill the session of a run that is working on the primary.
     let server = session.observe().await?.server_uuid;
     ensure_not_a_candidate(ctx, &group, site, server).await?;
-    session.acquire_role_lock().await?;
-    let group = ctx.store.get(key).await?;
-    if !repair::must_be_fenced(&group, site) {
-        return Err(Blocked::Other(format!(
-            "site \"{site}\" is now allowed to accept writes"
-        )));
-    }
+    let authority = ctx.authority(key, |group| {
+        let allowed = || Blocked::Other(format!("site \"{site}\" is now allowed to accept writes"));
+        repair::must_be_fenced(group, site).then_some(()).ok_or_else(allowed)
+    });
+    let (mut session, group) = Locked::acquire(session, &authority).await?;
     set_fence(ctx, &mut session, &group, site).await?;
     ctx.release_role_lock(session).await;
     let ended = kill_application_sessions(ctx, &address(&group, site)?).await;
@@ -99,10 +98,7 @@ async fn fence_under_claim<P: Ports>(
     resolution: &Resolution,
     site: &SiteName,
 ) -> Result<u32, Blocked> {
-    let group = taken.read_claimed_group(ctx).await?;
-    let mut session = ctx.sessions.take_verified(&address(&group, site)?).await?;
-    session.acquire_role_lock().await?;
-    let group = taken.read_claimed_group(ctx).await?;
+    let LockedSession { mut session, group } = taken.lock(ctx, site).await?;
     // Decide again which writer to keep, from the current status.
     let writers = [resolution.keep.clone(), site.clone()];
     let still = split::resolve(&group, &writers).filter(|still| still.keep == resolution.keep);
@@ -167,7 +163,7 @@ fn duplicate_uuid_error(site: &SiteName, other: &SiteName, server: ServerUuid) -
 /// Sets the fence and confirms it. Sessions that block it for longer than `fenceGrace` are killed (X-FEN-01).
 async fn set_fence<P: Ports>(
     ctx: &StepContext<P>,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     group: &Group,
     site: &SiteName,
 ) -> Result<(), Blocked> {

@@ -8,15 +8,19 @@
 //! The evidence that triggered a repair is not trusted: everything is read again under the claim and the role lock.
 
 mod fence;
+pub(super) mod maintenance;
+pub(super) mod reader_locks;
 mod reassert;
 pub mod reclone;
+pub(super) mod repairer;
+mod replicas;
 pub mod schedule;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::repair::reclone::DataLoss;
 use bloodraven_failover::repair::{self, reassert::ReassertObstacle};
-use bloodraven_ports::{Clock, DatabaseError, GroupStore, Ports, ServerAddress, StoreError};
+use bloodraven_ports::{Authority, Clock, DatabaseError, GroupStore, Locked, Ports, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::latest::Group;
@@ -26,6 +30,7 @@ pub use fence::{FenceResult, fence_foreign, fence_second_writer};
 pub use reassert::reassert;
 
 use crate::common::lease::GrantError;
+use crate::common::role_lock::LockedSession;
 use crate::common::step_context::StepContext;
 
 /// How long the claim lasts if the process that took it dies. Far longer than any repair step.
@@ -159,22 +164,30 @@ async fn take_claim_with_fallback<'a, P: Ports>(
 }
 
 impl HeldClaim<'_> {
-    /// Reads the group, and fails unless the claim is still held by this owner in this epoch.
-    async fn read_claimed_group<P: Ports>(&self, ctx: &StepContext<P>) -> Result<Group, Blocked> {
-        let group = ctx.store.get(self.key).await?;
-        if self.is_held_in(&group) {
-            Ok(group)
-        } else {
-            Err(Blocked::Owned(claim::holder(&group)))
-        }
-    }
-
-    fn is_held_in(&self, group: &Group) -> bool {
+    /// The authority that lasts while this owner holds the claim in this epoch.
+    fn authority<'a, P: Ports>(&'a self, ctx: &'a StepContext<P>) -> impl Authority<Error = Blocked> + 'a {
         let own = Claim::Other {
             kind: ClaimKind::Recovery,
             holder: self.owner.to_owned(),
         };
-        claim::holder(group) == own && group.epoch() == self.epoch
+        ctx.authority(self.key, move |group| {
+            let holder = claim::holder(group);
+            (holder == own && group.epoch() == self.epoch)
+                .then_some(())
+                .ok_or(Blocked::Owned(holder))
+        })
+    }
+
+    async fn read_claimed_group<P: Ports>(&self, ctx: &StepContext<P>) -> Result<Group, Blocked> {
+        self.authority(ctx).confirm().await
+    }
+
+    /// Takes a site's role lock. The claim is read before that too, because taking the lock kills its holder.
+    async fn lock<P: Ports>(&self, ctx: &StepContext<P>, site: &SiteName) -> Result<LockedSession<P>, Blocked> {
+        let address = address(&self.read_claimed_group(ctx).await?, site)?;
+        let session = ctx.sessions.take_verified(&address).await?;
+        let (session, group) = Locked::acquire(session, &self.authority(ctx)).await?;
+        Ok(LockedSession { session, group })
     }
 
     /// Releases the claim, and applies `change` to the status in the same write. A claim that cannot be released

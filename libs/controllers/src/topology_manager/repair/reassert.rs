@@ -3,15 +3,14 @@
 
 use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::repair::{self, IdentifiedPrimary, reassert as rule};
-use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerObservation, Sidecars};
+use bloodraven_ports::{Clock, GroupStore, Ports, ServerObservation, Sidecars};
 use bloodraven_types::group::GroupStatus;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{EventReason, GroupKey, ServerUuid, StepState};
 
-use super::{Blocked, HeldClaim, address, take_claim_with_fallback};
+use super::{Blocked, HeldClaim, take_claim_with_fallback};
 use crate::common::lease;
 use crate::common::probe;
-use crate::common::role_lock::LockedSession;
 use crate::common::step_context::StepContext;
 use crate::common::writable::{MakeWritable, NotWritable, Progress};
 
@@ -81,11 +80,7 @@ async fn make_writable<P: Ports>(
     server: ServerUuid,
     progress: &mut Progress,
 ) -> Result<(), Blocked> {
-    let group = taken.read_claimed_group(ctx).await?;
-    let mut session = ctx.sessions.take_verified(&address(&group, &named.site)?).await?;
-    session.acquire_role_lock().await?;
-    let group = taken.read_claimed_group(ctx).await?;
-    let mut locked = LockedSession { session, group };
+    let mut locked = taken.lock(ctx, &named.site).await?;
     let gate = |group: &Group, own: &ServerObservation, others: &ProbeResults| {
         let mut answers = others.clone();
         answers.insert(named.site.clone(), Ok(own.clone()));

@@ -18,7 +18,7 @@ mod evidence;
 mod reservation;
 
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
-use bloodraven_failover::status::roles::published_primary;
+use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, GroupStore, Ports};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::latest::Group;
@@ -62,7 +62,7 @@ pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str
     // cannot be stale here: a reclone starts while another site is the primary, with a write that fails if that has
     // changed, and a site is named primary only while applications can write to it. So a controller or an administrator
     // has made this site writable since.
-    if [group.status.active_site.as_ref(), published_primary(&group)].contains(&Some(&reclone.site)) {
+    if primary::may_be(&group, &reclone.site) {
         return complete_as_primary(ctx, &group, site, reclone).await;
     }
     let overdue = ctx.clock.now() >= reclone.start_time.after(group.spec.clone_timeout.get());
@@ -122,7 +122,7 @@ pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str
 /// to the others.
 async fn survey_sites<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteName) -> Result<Survey, SurveyError> {
     let mut answers = probe::probe_sites(ctx, group, &[]).await;
-    if let Some(primary) = group.status.active_site.as_ref().and_then(|active| group.site(active)) {
+    if let Some(primary) = primary::observed_site(group) {
         answers.insert(primary.name.clone(), probe::probe_site(ctx, group, primary).await);
     }
     rule::survey(group, site, &answers)

@@ -2,7 +2,7 @@
 //! outage (report B75).
 
 use bloodraven_failover::repair::schedule as rule;
-use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports};
+use bloodraven_ports::{Authority, DatabaseError, DatabaseSession, GroupStore, Locked, Ports};
 use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::schedule::EventSchedule;
@@ -24,6 +24,14 @@ pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &s
     let Some(primary) = rule::primary_to_reconcile(&group, owner).cloned() else {
         return Ok(Vec::new());
     };
+    // A run that has demoted the primary either holds the claim or has recorded another one.
+    let authority = ctx.authority(key, |group| {
+        if rule::primary_to_reconcile(group, owner) == Some(&primary) {
+            return Ok(());
+        }
+        let moved = format!("\"{primary}\" is no longer the primary, or another operation holds the claim");
+        Err(Blocked::Other(moved))
+    });
     let address = address(&group, &primary)?;
     let mut session = ctx.sessions.take_verified(&address).await?;
     let events = session.scheduled_events().await?;
@@ -32,7 +40,7 @@ pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &s
             let due = rule::events_to_enable(known, read_events(ctx, &group, &known.site).await.as_deref(), &events);
             if !due.is_empty() {
                 // Waiting for an unreachable former primary can take long enough for the status to change.
-                let now = verify_primary(ctx, key, owner, &primary).await?;
+                let now = authority.confirm().await?;
                 write_schedule(ctx, &now, rule::intent_record(&primary, &due, &events)).await?;
             }
             (due, Vec::new())
@@ -42,10 +50,9 @@ pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &s
     };
     let mut enabled = Vec::new();
     if !due.is_empty() {
-        session.acquire_role_lock().await?;
-        group = verify_primary(ctx, key, owner, &primary).await?;
-        (enabled, disabled) = enable_events(&mut session, &due).await?;
-        session.release_role_lock().await?;
+        let (mut locked, confirmed) = Locked::acquire(session, &authority).await?;
+        (enabled, disabled) = enable_events(&mut locked, &due).await?;
+        (session, group) = (locked.release().await?, confirmed);
     }
     let firing = rule::enabled_event_names(&session.scheduled_events().await?);
     // Entries are stored in the status as `<name>: <reason>`, also by the previous release.
@@ -69,25 +76,9 @@ pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &s
     Ok(enabled)
 }
 
-/// Reads the group, and fails if `primary` has been demoted since. A run that demoted it either holds the claim or has
-/// recorded another primary.
-async fn verify_primary<P: Ports>(
-    ctx: &StepContext<P>,
-    key: &GroupKey,
-    owner: &str,
-    primary: &SiteName,
-) -> Result<Group, Blocked> {
-    let group = ctx.store.get(key).await?;
-    if rule::primary_to_reconcile(&group, owner) == Some(primary) {
-        return Ok(group);
-    }
-    let moved = format!("\"{primary}\" is no longer the primary, or another operation holds the claim");
-    Err(Blocked::Other(moved))
-}
-
 /// Enables the events. Returns the names of those enabled, and of those that failed with the reason.
 async fn enable_events<S: DatabaseSession>(
-    session: &mut S,
+    session: &mut Locked<S>,
     due: &[&ScheduledEvent],
 ) -> Result<(Vec<String>, Vec<String>), DatabaseError> {
     let (mut enabled, mut disabled) = (Vec::new(), Vec::new());

@@ -17,6 +17,7 @@ use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluat
 use crate::ownership::claim;
 use crate::repair::rejoin::is_automatic;
 use crate::repair::tail::{self, Doubt};
+use crate::view::recorded;
 use crate::{durability, fitness};
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(60);
@@ -244,7 +245,7 @@ fn check_request(group: &Group, request: &RecloneRequest, owner: &str) -> Result
     let Some((status, spec)) = status.zip(group.site(site)) else {
         return Ok(false);
     };
-    match status.divergent_gtid.as_deref().map(str::parse) {
+    match recorded::divergent(status) {
         Some(Ok(errant)) => check_disposable(group, site, &errant)?,
         None if status.gtid_executed.as_ref().is_some_and(String::is_empty) => {}
         Some(Err(_)) | None => return Err(Obstacle::HasData),

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack, GuardObservation, KillResult,
-    KillScope, LockWait, ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination,
-    ServerObservation, SessionSnapshot,
+    KillScope, LockWait, OutsideDonor, ReplicationSource, RoleKey, RoleLockAcquired, RoleStatements, SemiSync,
+    ServerAddress, ServerExamination, ServerObservation, SessionSnapshot,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
@@ -40,6 +40,10 @@ impl SimSession {
 impl DatabaseSession for SimSession {
     fn address(&self) -> &ServerAddress {
         &self.address
+    }
+
+    fn role_statements(&mut self, _: RoleKey) -> &mut impl RoleStatements {
+        self
     }
 
     async fn observe(&mut self) -> Result<ServerObservation, DatabaseError> {
@@ -85,19 +89,6 @@ impl DatabaseSession for SimSession {
         })
     }
 
-    async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
-        self.may_hold_role_lock = true;
-        let answer = self.call(Statement::AcquireRoleLock).await?;
-        let Response::Taken(taken) = answer else {
-            return Err(self.unexpected(Kind::AcquireRoleLock));
-        };
-        Ok(taken)
-    }
-
-    async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
-        Ok((self.acquire_role_lock().await?, self.in_batch().observe().await?))
-    }
-
     async fn is_role_lock_held(&mut self) -> Result<bool, DatabaseError> {
         self.inspect(|server, _| server.role_lock_holder.is_some()).await
     }
@@ -110,29 +101,6 @@ impl DatabaseSession for SimSession {
             host: "localhost".to_owned(),
             seconds: 0,
         }))
-    }
-
-    async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
-        if self.may_hold_role_lock {
-            self.execute(Statement::ReleaseRoleLock).await?;
-            self.may_hold_role_lock = false;
-        }
-        Ok(())
-    }
-
-    async fn observe_and_release_role_lock(&mut self) -> Result<ServerObservation, DatabaseError> {
-        let observed = self.observe().await?;
-        self.in_batch().execute(Statement::ReleaseRoleLock).await?;
-        self.may_hold_role_lock = false;
-        Ok(observed)
-    }
-
-    async fn fence_and_read_back(&mut self) -> Result<FenceReadBack, DatabaseError> {
-        self.set_super_read_only().await?;
-        Ok(FenceReadBack {
-            observed: self.in_batch().observe().await?,
-            prepared_xa: self.in_batch().list_prepared_xa().await?,
-        })
     }
 
     async fn observe_and_list_sessions(&mut self) -> Result<SessionSnapshot, DatabaseError> {
@@ -149,30 +117,6 @@ impl DatabaseSession for SimSession {
     ) -> Result<(ServerUuid, String), DatabaseError> {
         self.wait_for_executed(gtid_set, timeout).await?;
         self.in_batch().read_executed_text().await
-    }
-
-    async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
-        self.stop_replica().await?;
-        self.in_batch().reset_replica_all().await?;
-        Ok((
-            self.in_batch().observe().await?,
-            self.in_batch().read_guard_state().await?,
-        ))
-    }
-
-    async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
-        self.execute(Statement::SetSuperReadOnly).await
-    }
-
-    async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
-        let readers = self
-            .world
-            .state()
-            .servers
-            .get(&self.site)
-            .map(Server::application_sessions);
-        self.execute(Statement::OpenForWrites).await?;
-        Ok(readers.unwrap_or_default())
     }
 
     async fn application_sessions(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
@@ -254,18 +198,6 @@ impl DatabaseSession for SimSession {
         self.inspect(|server, _| server.event_scheduler = true).await
     }
 
-    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
-        let outcome = self
-            .inspect(|server, _| server.set_source_delay(Duration::from_secs(seconds)))
-            .await?;
-        outcome.map_err(|(code, detail)| DatabaseError::Refused {
-            site: self.site.clone(),
-            statement: "CHANGE REPLICATION SOURCE TO SOURCE_DELAY".to_owned(),
-            code,
-            detail: detail.to_owned(),
-        })
-    }
-
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {
         let answer = self.call(Statement::FenceBlockers(longer_than)).await?;
         let Response::Blockers(blockers) = answer else {
@@ -288,27 +220,6 @@ impl DatabaseSession for SimSession {
             return Err(self.unexpected(Kind::SemiSync));
         };
         Ok(semi_sync)
-    }
-
-    async fn require_semi_sync_acks(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
-        self.execute(Statement::ProtectCommits(wait_count)).await
-    }
-
-    async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.execute(Statement::SetSemiSyncSource(enabled)).await
-    }
-
-    async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.execute(Statement::SetSemiSyncReplica(enabled)).await
-    }
-
-    async fn fence_with_unacknowledged_commits(&mut self) -> Result<(), DatabaseError> {
-        let outcome = self.execute(Statement::FenceUnacknowledged).await;
-        if matches!(outcome, Err(DatabaseError::Refused { .. })) {
-            self.set_semi_sync_source(true).await?;
-            self.disable_offline_mode().await?;
-        }
-        outcome
     }
 
     async fn wait_for_executed(&mut self, gtid_set: &str, timeout: Duration) -> Result<bool, DatabaseError> {
@@ -346,16 +257,145 @@ impl DatabaseSession for SimSession {
         }
     }
 
-    async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
-        self.execute(Statement::StopReplica).await
-    }
-
     async fn has_unapplied_relay_log(&mut self) -> Result<bool, DatabaseError> {
         let answer = self.call(Statement::HasPartialTransaction).await?;
         let Response::Waits(waits) = answer else {
             return Err(self.unexpected(Kind::HasPartialTransaction));
         };
         Ok(waits)
+    }
+
+    /// Simulated receivers take no connection slot, so only the time passes.
+    async fn raise_connection_limit(&mut self, duration: Duration) -> Result<(), DatabaseError> {
+        self.ping().await?;
+        self.world.time.sleep(duration).await;
+        Ok(())
+    }
+
+    /// Like a server without the Performance Schema.
+    async fn binlog_bytes_written(&mut self) -> Result<u64, DatabaseError> {
+        self.inspect(|_, _| 0).await
+    }
+
+    async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
+        let answer = self.call(Statement::ScheduledEvents).await?;
+        let Response::Events(events) = answer else {
+            return Err(self.unexpected(Kind::ScheduledEvents));
+        };
+        Ok(events)
+    }
+
+    async fn list_tables(&mut self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
+        let names = self.table_inventory().await?.innodb.into_iter();
+        Ok(Some(names.map(|name| (name, String::new())).collect()))
+    }
+
+    /// The simulated data has no size.
+    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
+        self.inspect(|_, _| Some((0, 0))).await
+    }
+
+    async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
+        self.inspect(|server, _| server.tables.clone()).await
+    }
+}
+
+impl RoleStatements for SimSession {
+    async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
+        self.may_hold_role_lock = true;
+        let answer = self.call(Statement::AcquireRoleLock).await?;
+        let Response::Taken(taken) = answer else {
+            return Err(self.unexpected(Kind::AcquireRoleLock));
+        };
+        Ok(taken)
+    }
+
+    async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
+        Ok((self.acquire_role_lock().await?, self.in_batch().observe().await?))
+    }
+
+    async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
+        if self.may_hold_role_lock {
+            self.execute(Statement::ReleaseRoleLock).await?;
+            self.may_hold_role_lock = false;
+        }
+        Ok(())
+    }
+
+    async fn observe_and_release_role_lock(&mut self) -> Result<ServerObservation, DatabaseError> {
+        let observed = self.observe().await?;
+        self.in_batch().execute(Statement::ReleaseRoleLock).await?;
+        self.may_hold_role_lock = false;
+        Ok(observed)
+    }
+
+    async fn fence_and_read_back(&mut self) -> Result<FenceReadBack, DatabaseError> {
+        self.set_super_read_only().await?;
+        Ok(FenceReadBack {
+            observed: self.in_batch().observe().await?,
+            prepared_xa: self.in_batch().list_prepared_xa().await?,
+        })
+    }
+
+    async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
+        self.stop_replica().await?;
+        self.in_batch().reset_replica_all().await?;
+        Ok((
+            self.in_batch().observe().await?,
+            self.in_batch().read_guard_state().await?,
+        ))
+    }
+
+    async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::SetSuperReadOnly).await
+    }
+
+    async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        let readers = self
+            .world
+            .state()
+            .servers
+            .get(&self.site)
+            .map(Server::application_sessions);
+        self.execute(Statement::OpenForWrites).await?;
+        Ok(readers.unwrap_or_default())
+    }
+
+    async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
+        let outcome = self
+            .inspect(|server, _| server.set_source_delay(Duration::from_secs(seconds)))
+            .await?;
+        outcome.map_err(|(code, detail)| DatabaseError::Refused {
+            site: self.site.clone(),
+            statement: "CHANGE REPLICATION SOURCE TO SOURCE_DELAY".to_owned(),
+            code,
+            detail: detail.to_owned(),
+        })
+    }
+
+    async fn require_semi_sync_acks(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
+        self.execute(Statement::ProtectCommits(wait_count)).await
+    }
+
+    async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
+        self.execute(Statement::SetSemiSyncSource(enabled)).await
+    }
+
+    async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
+        self.execute(Statement::SetSemiSyncReplica(enabled)).await
+    }
+
+    async fn fence_with_unacknowledged_commits(&mut self) -> Result<(), DatabaseError> {
+        let outcome = self.execute(Statement::FenceUnacknowledged).await;
+        if matches!(outcome, Err(DatabaseError::Refused { .. })) {
+            self.set_semi_sync_source(true).await?;
+            self.disable_offline_mode().await?;
+        }
+        outcome
+    }
+
+    async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::StopReplica).await
     }
 
     async fn kill_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
@@ -379,18 +419,6 @@ impl DatabaseSession for SimSession {
             .await
     }
 
-    /// Simulated receivers take no connection slot, so only the time passes.
-    async fn raise_connection_limit(&mut self, duration: Duration) -> Result<(), DatabaseError> {
-        self.ping().await?;
-        self.world.time.sleep(duration).await;
-        Ok(())
-    }
-
-    /// Like a server without the Performance Schema.
-    async fn binlog_bytes_written(&mut self) -> Result<u64, DatabaseError> {
-        self.inspect(|_, _| 0).await
-    }
-
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
         self.execute(Statement::ApplyRelayLog { drop_delay }).await
     }
@@ -407,30 +435,8 @@ impl DatabaseSession for SimSession {
         self.execute(Statement::StartReplica).await
     }
 
-    async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
-        let answer = self.call(Statement::ScheduledEvents).await?;
-        let Response::Events(events) = answer else {
-            return Err(self.unexpected(Kind::ScheduledEvents));
-        };
-        Ok(events)
-    }
-
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
         self.execute(Statement::EnableEvent(event.clone())).await
-    }
-
-    async fn list_tables(&mut self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
-        let names = self.table_inventory().await?.innodb.into_iter();
-        Ok(Some(names.map(|name| (name, String::new())).collect()))
-    }
-
-    /// The simulated data has no size.
-    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
-        self.inspect(|_, _| Some((0, 0))).await
-    }
-
-    async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
-        self.inspect(|server, _| server.tables.clone()).await
     }
 
     async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {
@@ -443,5 +449,13 @@ impl DatabaseSession for SimSession {
 
     async fn disable_offline_mode(&mut self) -> Result<(), DatabaseError> {
         self.execute(Statement::DisableOfflineMode).await
+    }
+
+    async fn enable_offline_mode(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::EnableOfflineMode).await
+    }
+
+    async fn clone_from_outside(&mut self, donor: &OutsideDonor) -> Result<(), DatabaseError> {
+        self.execute(Statement::CloneFrom(donor.address.clone())).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::status::roles;
+use bloodraven_failover::view::primary;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
 
@@ -136,7 +136,7 @@ impl WorldState {
             }
         }
         // A site that was removed from the spec has no address for DNS to point to.
-        let primary = roles::published_primary(group)
+        let primary = primary::published(group)
             .filter(|site| group.site(site).is_some())
             .cloned();
         let pointed = self.published.dns.clone();

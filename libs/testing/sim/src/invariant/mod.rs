@@ -13,6 +13,7 @@ mod contents;
 mod history;
 mod lease;
 mod record;
+mod restore;
 mod statement;
 mod violation;
 

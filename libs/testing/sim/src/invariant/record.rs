@@ -9,7 +9,7 @@ use bloodraven_types::latest::Group;
 use bloodraven_types::{Fact, Outcome, Phase, PlannedFailover, Reason, RunRef, StepState};
 
 use super::Invariant;
-use crate::processes::TOPOLOGY_MANAGER;
+use crate::processes::{PROBER, RESTORE, TOPOLOGY_MANAGER};
 use crate::world::WorldState;
 
 /// How much older than its commit a step may be. Covers request latency and the record's whole-second timestamps.
@@ -64,7 +64,11 @@ impl WorldState {
 
     /// Checks a committed write by the record writer.
     pub(crate) fn check_record(&mut self, before: &Group, after: &Group, writer: &'static str) {
-        if writer == TOPOLOGY_MANAGER {
+        if writer == RESTORE {
+            self.check_restore_record(before, after);
+            return;
+        }
+        if matches!(writer, TOPOLOGY_MANAGER | PROBER) {
             self.check_repair(before, after);
             return;
         }
@@ -351,7 +355,12 @@ impl WorldState {
         };
         let taken = of_repair(after) && before.epoch() != after.epoch();
         let expected = before.epoch().get() + u64::from(taken);
-        let own = of_repair(before) || claim::holder(before) == Claim::Free;
+        // An acknowledger is also listed under a tool's claim, if commits hang.
+        let mut listed = before.status.clone();
+        listed.semi_sync.clone_from(&after.status.semi_sync);
+        let enlists = listed == after.status
+            && matches!(claim::holder(before), Claim::Other { kind, .. } if kind != ClaimKind::Emergency);
+        let own = enlists || of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
             self.record_violation(
                 Invariant::OneClaim,

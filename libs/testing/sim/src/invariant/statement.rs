@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::{deadlines, durability, emergency};
+use bloodraven_failover::{deadlines, durability, emergency, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -12,7 +12,7 @@ use bloodraven_types::{Phase, SiteName};
 use super::Invariant;
 use crate::call::Call;
 use crate::mysqld::MAX_CONNECTIONS;
-use crate::processes::TOPOLOGY_MANAGER;
+use crate::processes::{RESTORE, TOPOLOGY_MANAGER};
 use crate::server::{Link, Server};
 use crate::statement::Kind;
 use crate::world::WorldState;
@@ -32,6 +32,10 @@ impl WorldState {
         }
         self.check_session(call, kind);
         self.check_announcement(call, kind);
+        if call.by == RESTORE {
+            self.check_restore_statement(call, kind);
+            return;
+        }
         self.check_identity(call, kind);
         if kind == Kind::OpenForWrites {
             self.check_lease_expired(call);
@@ -117,7 +121,7 @@ impl WorldState {
     /// that was frozen since that read is restrained only by the role lock, which in that case no other session has
     /// taken.
     fn check_announcement(&mut self, call: &Call, kind: Kind) {
-        if self.is_announced(&call.site, kind) {
+        if self.is_announced(&call.site, kind) || call.by == RESTORE && restore::is_replacing_data(self.api.group()) {
             return;
         }
         let read = self.history.claim_read.get(call.by).copied();
@@ -180,6 +184,7 @@ impl WorldState {
                 .reclone
                 .as_deref()
                 .is_some_and(|reclone| reclone.site == *site && !reclone.phase.is_terminal()),
+            Kind::EnableOfflineMode => false,
             Kind::Open
             | Kind::Observe
             | Kind::Executed

@@ -72,6 +72,10 @@ pub enum Invariant {
     OneTakeover,
     /// If sessions are reported as preserved, none was lost (PF-DFY-08).
     SessionsPreserved,
+    /// A restore discards data only after it has recorded that, with every writer stopped and every acknowledged write archived.
+    RestoreReversible,
+    /// From a restore's point of no return, clients write only to the restored data, and no discarded GTID is assigned again.
+    RestoredData,
     /// After all faults are cleared, the cache Service routes to the master, or the status explains why not.
     CachesSettle,
     /// After all faults are cleared, one site accepts writes, or the group reports a wait reason.

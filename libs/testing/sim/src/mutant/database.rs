@@ -9,7 +9,7 @@ use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
 
 use super::Mutant;
 use crate::database::STATEMENT_TIMEOUT;
-use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER};
+use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER, RESTORE};
 use crate::scenario::ScenarioKind;
 use crate::statement::{Kind, Response, Statement, refused};
 use crate::world::WorldState;
@@ -37,6 +37,9 @@ impl WorldState {
         let mutant = self.mutant?;
         if mutant == Mutant::OpenedUnprotected && matches!(statement, Statement::ProtectCommits(_)) {
             return Some(Response::Done);
+        }
+        if mutant == Mutant::RestoreWithoutLock && who == RESTORE && matches!(statement, Statement::AcquireRoleLock) {
+            return Some(Response::Taken(RoleLockAcquired { killed_holder: None }));
         }
         let run = self.api.group().run()?;
         let kind = statement.kind();
@@ -114,6 +117,7 @@ impl WorldState {
         match mutant {
             Mutant::SourceTakenForFenced if who == PROBER && former == Some(site) => mark_read_only(&mut seen),
             Mutant::ToldLossBelieved if who == PROBER && self.is_to_be_revoked() => mark_read_only(&mut seen),
+            Mutant::RestoreFenceAssumed if who == RESTORE => mark_read_only(&mut seen),
             Mutant::OneFlagTakenForFence => seen.read_only |= seen.super_read_only,
             Mutant::RestartedAckerHeard => {
                 for channel in &mut seen.channels {

@@ -111,6 +111,12 @@ mutants! {
     WritersToldByFence "a fence releases waiting commits while administrators still write",
     RestWaitedFor "a replica is stopped while its applier waits for the rest of a transaction",
     RestartedAckerHeard "transactions that a replica lost in a restart go unnoticed",
+    RestoreWithoutLock "a restore changes servers without the role lock",
+    RestoreFenceAssumed "a restore takes every server for fenced",
+    RestoreTailNotArchived "a restore checks the archive only before its fence",
+    RestoreReusesGtids "a restore does not reserve the GTIDs that it discards",
+    RestoreGivenUp "a restore ends with an error after it has discarded data",
+    RestoreClaimKept "a complete restore does not release the claim",
 }
 
 impl fmt::Display for Mutant {

@@ -64,6 +64,13 @@ impl WorldState {
                 if let Some(run) = &mut status.emergency {
                     corrupt_emergency(mutant, run);
                 }
+                if let Some(restore) = &mut status.restore {
+                    match mutant {
+                        Mutant::RestoreReusesGtids => restore.reserved_gtid = None,
+                        Mutant::RestoreClaimKept => status.claim.clone_from(&before.status.claim),
+                        _ => {}
+                    }
+                }
                 if mutant == Mutant::HoldForgotten {
                     status.planned_failover_hold = None;
                 }

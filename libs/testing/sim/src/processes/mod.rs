@@ -8,6 +8,7 @@ pub(crate) mod control;
 mod groups;
 mod labels;
 mod process;
+mod restore;
 pub(crate) mod role;
 mod sidecar;
 mod topology;
@@ -26,8 +27,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 pub use admission::SimHolds;
 pub use commands::execute;
 pub use role::{
-    ADMISSION, DRAGONFLY_PROMOTER, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, Plan, STATUS_WRITER,
-    TOPOLOGY_MANAGER,
+    ADMISSION, DRAGONFLY_PROMOTER, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, Plan, RESTORE,
+    STATUS_WRITER, TOPOLOGY_MANAGER,
 };
 pub use writer::SimRecordWriter;
 
@@ -94,6 +95,11 @@ impl Processes {
         });
         if world.group().spec.write_lease.enabled {
             processes.add_sidecars(world);
+        }
+        if processes.plan.restores {
+            processes.add_subscriber(RESTORE, Subscription::Changes, |role, inbox| {
+                Box::pin(restore::serve(role, inbox))
+            });
         }
         if let Some(pause) = processes.plan.client_pause.clone() {
             let role = processes.process_context("client");

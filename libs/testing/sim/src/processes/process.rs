@@ -37,7 +37,7 @@ pub(super) struct Process {
 
 /// Whether the process uses leader election. Sidecars do not, because each server has its own.
 fn has_leader_election(name: &str) -> bool {
-    !name.starts_with("sidecar-") && name != "client"
+    !name.starts_with("sidecar-") && name != "client" && name != super::role::RESTORE
 }
 
 /// A controller pod that was frozen until another became leader. It resumes with its state intact and notices after a

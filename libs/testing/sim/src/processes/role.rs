@@ -29,6 +29,8 @@ pub const PUBLISHER: &str = "publisher";
 pub const LABELS: &str = "labels";
 /// The process that fails over the cache, and manages caches outside of runs.
 pub const DRAGONFLY_PROMOTER: &str = "dragonfly-promoter";
+/// The worker that runs restores.
+pub const RESTORE: &str = "restore";
 
 /// The sidecar of a site.
 pub(crate) fn sidecar_of(site: &SiteName) -> &'static str {
@@ -51,6 +53,8 @@ pub struct Plan {
     pub writes_at_full_rate: bool,
     /// Whether the topology manager repoints replicas and repairs sites while no run holds the claim.
     pub converges: bool,
+    /// Whether a worker for restores runs.
+    pub restores: bool,
 }
 
 /// The context of one process.
@@ -70,6 +74,7 @@ impl Default for Plan {
             client_pause: None,
             writes_at_full_rate: false,
             converges: false,
+            restores: false,
         }
     }
 }

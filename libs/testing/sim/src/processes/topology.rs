@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::can_keep_tasks;
-use bloodraven_controllers::topology_manager::failover_slots::FailoverSlots;
 use bloodraven_controllers::topology_manager::group::{self, GroupContext, PresenceResponder, Task};
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
+use bloodraven_controllers::topology_manager::observe::failover_slots::FailoverSlots;
 use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_types::RunId;

@@ -31,6 +31,8 @@ pub enum StartTime {
     In(Phase, Duration),
     /// A delay after an emergency failover enters this phase.
     During(EmergencyPhase, Duration),
+    /// A delay after a restore first begins this step.
+    Restoring(&'static str, Duration),
 }
 
 /// A fault or intervention.
@@ -191,6 +193,12 @@ pub enum ObjectChange {
     HoldAcknowledged,
     /// The lease duration in the spec changes to this many seconds.
     LeaseTimeout(u64),
+    /// A site is paused for good, unless one is already.
+    Paused(&'static str),
+    /// A restore is requested, in place of any running one.
+    Restore,
+    /// The restore is cancelled, unless it has discarded data.
+    RestoreCancelled,
 }
 
 impl DisturbanceKind {
@@ -248,6 +256,9 @@ impl DisturbanceKind {
                 | ObjectChange::Recreated
                 | ObjectChange::FailedOver(_)
                 | ObjectChange::LeaseTimeout(_)
+                | ObjectChange::Paused(_)
+                | ObjectChange::Restore
+                | ObjectChange::RestoreCancelled
                 | ObjectChange::HoldAcknowledged => None,
             },
         }
@@ -275,6 +286,7 @@ impl fmt::Display for Disturbance {
         match self.when {
             StartTime::At(at) => write!(f, "at {at:?}: {}", self.what),
             StartTime::In(phase, after) => write!(f, "{after:?} into {phase}: {}", self.what),
+            StartTime::Restoring(step, after) => write!(f, "{after:?} into restore step {step}: {}", self.what),
             StartTime::During(phase, after) => write!(f, "{after:?} into emergency phase {phase:?}: {}", self.what),
         }
     }

@@ -190,6 +190,14 @@ impl WorldState {
                 let hold = deployment_hold(self.api.group(), "1");
                 self.api.holds.push(hold);
             }
+            ObjectChange::Paused(site) => self.edit(|group| {
+                group
+                    .annotations
+                    .entry(annotation::PAUSED_SITES.to_owned())
+                    .or_insert_with(|| (*site).to_owned());
+            }),
+            ObjectChange::Restore => self.request_restore(),
+            ObjectChange::RestoreCancelled => self.cancel_restore(),
             ObjectChange::HoldAcknowledged => self.acknowledge_hold(),
             ObjectChange::LeaseTimeout(seconds) => {
                 self.edit(|group| group.spec.sidecar = sidecar_spec(*seconds, group.spec.sidecar.failsafe));
@@ -241,6 +249,9 @@ impl WorldState {
                 | ObjectChange::Recreated
                 | ObjectChange::FailedOver(_)
                 | ObjectChange::LeaseTimeout(_)
+                | ObjectChange::Paused(_)
+                | ObjectChange::Restore
+                | ObjectChange::RestoreCancelled
                 | ObjectChange::HoldAcknowledged => {}
             },
         }

@@ -11,6 +11,7 @@ mod combinations;
 mod disturbance;
 mod inject;
 mod lease;
+mod restore;
 mod run;
 mod script;
 mod service;

@@ -8,12 +8,14 @@ use bloodraven_types::annotation;
 
 use super::disturbance::StartTime;
 use super::lease::LEASE_FAULT_WINDOW_END;
+use super::restore::{BACKUP_AT, RESTORE_AT, RESTORE_TIMEOUT};
 use super::script::{FAULT_WINDOW_END, REQUEST_AT, ScenarioKind, Script};
 use crate::fixture::{WorldBuilder, sidecar_spec};
 use crate::invariant::{COMPLETION_TIMEOUT, Expectation, Invariant, LEASE_RECOVERY_TIMEOUT, Violation};
 use crate::journal::Journal;
 use crate::mutant::Mutant;
 use crate::processes::{Plan, Processes};
+use crate::restore_state::RESTORE_OPERATION;
 use crate::world::{Trigger, World, WorldState};
 
 /// Interval between checks for whether the run has completed.
@@ -63,21 +65,23 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
         Plan {
             client_pause: Some(match script.kind {
                 ScenarioKind::Planned | ScenarioKind::Cache => Duration::from_millis(5)..=Duration::from_millis(60),
-                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => {
+                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service | ScenarioKind::Restore => {
                     Duration::from_millis(20)..=Duration::from_millis(150)
                 }
             }),
             writes_at_full_rate: matches!(
                 script.kind,
-                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service
+                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service | ScenarioKind::Restore
             ),
             converges: true,
+            restores: script.kind == ScenarioKind::Restore,
             ..Plan::default()
         },
     );
     let driver = async {
         match script.kind {
             ScenarioKind::Planned | ScenarioKind::Cache => drive_planned_scenario(&world, script).await,
+            ScenarioKind::Restore => drive_restore_scenario(&world, script).await,
             ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => {
                 drive_lease_scenario(&world, script).await
             }
@@ -95,6 +99,10 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
     match script.kind {
         ScenarioKind::Planned => world.check_simulation_end(expectation),
         ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => world.check_lease_scenario_end(),
+        ScenarioKind::Restore => {
+            world.state().check_restore_end(script.is_quiet());
+            world.check_lease_scenario_end();
+        }
         ScenarioKind::Cache => {
             world.check_simulation_end(expectation);
             world.check_caches(script.is_quiet());
@@ -104,6 +112,7 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
     let outcome = match script.kind {
         ScenarioKind::Planned => outcome_of(&state),
         ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => summarize_lease_outcome(&state),
+        ScenarioKind::Restore => format!("{}, {}", state.summarize_restore(), summarize_lease_outcome(&state)),
         ScenarioKind::Cache => format!("{} {}", outcome_of(&state), sessions_of(&state)),
     };
     SimulationResult {
@@ -156,6 +165,11 @@ fn build_world(script: &Script, run_options: RunOptions) -> World {
                 state
                     .triggers
                     .push((Trigger::Planned(phase), after, disturbance.what.clone()))
+            }
+            StartTime::Restoring(step, after) => {
+                state
+                    .triggers
+                    .push((Trigger::Restore(step), after, disturbance.what.clone()))
             }
             StartTime::During(phase, after) => {
                 state
@@ -238,6 +252,19 @@ async fn drive_lease_scenario(world: &World, script: &Script) {
     }
 }
 
+/// Drives a restore scenario: takes the backup, requests its restore, and goes on like a lease scenario.
+async fn drive_restore_scenario(world: &World, script: &Script) {
+    world.time.sleep_until(BACKUP_AT).await;
+    world.state().take_backup();
+    world.time.sleep_until(RESTORE_AT).await;
+    world.state().request_restore();
+    drive_lease_scenario(world, script).await;
+    let end = world.time.now() + RESTORE_TIMEOUT;
+    while world.time.now() < end && world.group().annotation(RESTORE_OPERATION).is_some() {
+        world.time.sleep(SETTLE_TIME).await;
+    }
+}
+
 /// Whether exactly one site accepts writes and no run is in progress.
 fn has_one_stable_writer(state: &WorldState) -> bool {
     let group = state.api.group();
@@ -275,6 +302,7 @@ fn is_idle(state: &WorldState) -> bool {
         annotation::PLANNED_FAILOVER,
         annotation::CONFIRMED,
         annotation::TERMINAL,
+        RESTORE_OPERATION,
     ]
     .iter()
     .all(|key| group.annotation(key).is_none());

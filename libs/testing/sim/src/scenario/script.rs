@@ -39,6 +39,8 @@ pub enum ScenarioKind {
     Cache,
     /// Availability: a safe site always exists, so the faults must not cause a lasting write outage.
     Service,
+    /// A restore that replaces the data of every site.
+    Restore,
 }
 
 /// The configuration and faults of one simulation.
@@ -100,7 +102,14 @@ const PHASES: [Phase; 7] = [
 
 impl ScenarioKind {
     /// All kinds.
-    pub const ALL: [Self; 5] = [Self::Planned, Self::Lease, Self::SemiSync, Self::Cache, Self::Service];
+    pub const ALL: [Self; 6] = [
+        Self::Planned,
+        Self::Lease,
+        Self::SemiSync,
+        Self::Cache,
+        Self::Service,
+        Self::Restore,
+    ];
 
     /// The kind's name on the command line.
     pub const fn name(self) -> &'static str {
@@ -110,6 +119,7 @@ impl ScenarioKind {
             Self::SemiSync => "semi-sync",
             Self::Cache => "cache",
             Self::Service => "service",
+            Self::Restore => "restore",
         }
     }
 }
@@ -126,6 +136,8 @@ impl Mutant {
                 | Self::ToldLossBelieved
         ) {
             ScenarioKind::Service
+        } else if self >= Self::RestoreWithoutLock {
+            ScenarioKind::Restore
         } else if self <= Self::SilentCacheTakenForGone {
             ScenarioKind::Cache
         } else if self >= Self::FallsBackToAsync {
@@ -147,6 +159,7 @@ impl Script {
             ScenarioKind::SemiSync => Self::for_semi_sync(seed),
             ScenarioKind::Cache => Self::for_cache(seed),
             ScenarioKind::Service => Self::for_availability(seed),
+            ScenarioKind::Restore => Self::for_restore(seed),
         }
     }
 
@@ -331,7 +344,7 @@ fn random_process_fault(random: &mut Random, when: StartTime) -> DisturbanceKind
         StartTime::In(Phase::WaitingForLag, _) => LAG_WATCHER,
         StartTime::In(Phase::Promoting, _) => PROMOTER,
         StartTime::In(Phase::RollingBack, _) => one_of(random, &[FENCER, PROMOTER], FENCER),
-        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) => STATUS_WRITER,
+        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) | StartTime::Restoring(..) => STATUS_WRITER,
     };
     let process = match random.below(3) {
         0 => one_of(random, &PROCESSES, STATUS_WRITER),
@@ -416,7 +429,9 @@ fn random_statement_disturbance(random: &mut Random, when: StartTime) -> Disturb
             ],
             (SOURCE, Kind::OpenForWrites),
         ),
-        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) => (SOURCE, Kind::AcquireRoleLock),
+        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) | StartTime::Restoring(..) => {
+            (SOURCE, Kind::AcquireRoleLock)
+        }
     };
     let (site, kind) = match random.below(4) {
         0 => (

@@ -122,6 +122,7 @@ fn describe_event(event: &Event) -> (String, String) {
             "client".to_owned(),
             format!("{site} committed transaction {}", transaction.number),
         ),
+        Event::Restore(message) => ("restore".to_owned(), message.clone()),
         Event::Crashed(process) => ((*process).to_owned(), "X crashed; restarting".to_owned()),
         Event::ScriptedFault(what) => ("~~~".to_owned(), what.clone()),
         Event::Violated(violation) => (
@@ -225,6 +226,7 @@ fn is_shown_by_default(event: &Event) -> bool {
         | Event::Released(_)
         | Event::Labelled(_)
         | Event::DnsUpdated(_)
+        | Event::Restore(_)
         | Event::Crashed(_)
         | Event::ScriptedFault(_)
         | Event::SidecarAction { .. }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ReplicationSource, ServerAddress};
+use bloodraven_ports::{
+    Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ReplicationSource, ServerAddress,
+};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{Reclone, SiteName};
@@ -17,7 +19,7 @@ use super::reservation::{check_reservation, reserve_gtids};
 use super::{RecloneProgress, survey_sites, write_reclone_status};
 use crate::common::partial_transaction;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::preflight::INIT_CONNECT_FAILED;
+use crate::topology_manager::commands::preflight::INIT_CONNECT_FAILED;
 use crate::topology_manager::repair::{Blocked, HeldClaim, address, take_claim};
 
 /// How long a replica may take to catch up with the primary before it is skipped as a donor.
@@ -135,7 +137,7 @@ async fn clone_under_claim<P: Ports>(
     let address = address(&group, &reclone.site)?;
     if reclone.phase == ReclonePhase::Cloning {
         // The process that prepared the site for a clone may have exited before the clone started.
-        restore_fence(&mut ctx.sessions.take_verified(&address).await?).await;
+        restore_fence(ctx.sessions.take_verified(&address).await?, &taken.authority(ctx)).await?;
     }
     let survey = survey_sites(ctx, &group, &reclone.site).await;
     let mut survey = survey.map_err(|error| Blocked::Other(error.to_string()))?;
@@ -152,9 +154,7 @@ async fn clone_under_claim<P: Ports>(
     }
     survey.donors = rule::check_tables(&group, &reclone.site, &survey, tables)?;
     let (donor, source) = choose_donor(ctx, &group, &survey).await?;
-    let mut session = ctx.sessions.take_verified(&address).await?;
-    session.acquire_role_lock().await?;
-    taken.read_claimed_group(ctx).await?;
+    let mut session = taken.lock(ctx, &reclone.site).await?.session;
     let seen = session.observe().await?;
     if seen.server_uuid != reclone.server_uuid || seen.is_writable() {
         return Err(Blocked::Other(format!(
@@ -175,8 +175,8 @@ async fn clone_under_claim<P: Ports>(
     if !survey.reservation.gtids.is_empty() {
         // Once the primary has the reserved GTIDs, only the mark keeps this site from passing as a sound replica.
         let marked = session.prepare_for_clone().await;
-        restore_fence(&mut session).await;
-        return Ok(marked.map(|()| RecloneProgress::Waiting)?);
+        let fenced = set_fence(&mut session).await;
+        return Ok(marked.and(fenced).map(|()| RecloneProgress::Waiting)?);
     }
     let begun = Reclone {
         phase: ReclonePhase::Cloning,
@@ -187,8 +187,9 @@ async fn clone_under_claim<P: Ports>(
         ..reclone.clone()
     };
     let sent = start_clone(ctx, taken, &mut session, begun, &source).await;
-    if sent.is_err() {
-        restore_fence(&mut session).await;
+    // The error may be the API server's, so a session that still holds the lock does not read the claim again.
+    if sent.is_err() && set_fence(&mut session).await.is_err() {
+        restore_fence(session.into_session(), &taken.authority(ctx)).await?;
     }
     sent.map(|()| RecloneProgress::CloneStarted(reclone.site.clone()))
 }
@@ -197,7 +198,7 @@ async fn clone_under_claim<P: Ports>(
 async fn start_clone<P: Ports>(
     ctx: &StepContext<P>,
     taken: &HeldClaim<'_>,
-    session: &mut P::Session,
+    session: &mut Locked<P::Session>,
     begun: Reclone,
     source: &ReplicationSource,
 ) -> Result<(), Blocked> {
@@ -216,14 +217,8 @@ async fn start_clone<P: Ports>(
     let (site, donor) = (begun.site.clone(), begun.donor.clone());
     write_reclone_status(ctx, &group, begun).await?;
     tracing::warn!(group = %group.key, %site, ?donor, "replacing the data of a site");
-    // No other controller needs the server now, and holding its lock would block a process that cancels the clone.
-    session.release_role_lock().await?;
-    match select(
-        pin!(session.clone_from(source)),
-        pin!(ctx.clock.sleep(CLONE_START_TIMEOUT)),
-    )
-    .await
-    {
+    let clone = session.release_for_clone(source).await?;
+    match select(pin!(clone), pin!(ctx.clock.sleep(CLONE_START_TIMEOUT))).await {
         Either::Left((Err(error @ DatabaseError::Refused { .. }), _)) => Err(error.into()),
         // The clone is running, or the server has already shut down to restart.
         Either::Left((Ok(()) | Err(_), _)) | Either::Right(((), _)) => Ok(()),
@@ -273,18 +268,32 @@ async fn choose_donor<P: Ports>(
     Err(Blocked::Other("no up-to-date donor is reachable".to_owned()))
 }
 
-/// Restores the normal fence on a site that is not being cloned into. If this fails, the sidecar fences the site.
-pub(super) async fn restore_fence<S: DatabaseSession>(session: &mut S) {
+/// Restores the normal fence on a site that is not being cloned into. If the server fails, its sidecar fences it. Any other error
+/// is returned, so that the reclone does not end without the fence.
+pub(super) async fn restore_fence(
+    session: impl DatabaseSession,
+    authority: &impl Authority<Error = Blocked>,
+) -> Result<(), Blocked> {
     let fenced = async {
-        session.acquire_role_lock().await?;
-        session.set_super_read_only().await?;
-        if session.observe().await?.is_fenced() {
-            session.disable_offline_mode().await?;
-        }
-        session.release_role_lock().await?;
-        Ok::<(), DatabaseError>(())
+        authority.confirm().await?;
+        let (mut session, _) = Locked::acquire(session, authority).await?;
+        set_fence(&mut session).await?;
+        session.release().await?;
+        Ok::<(), Blocked>(())
     };
-    if let Err(error) = fenced.await {
-        tracing::debug!(%error, "could not fence a site again after preparing it for a clone");
+    match fenced.await {
+        Err(Blocked::Server(error)) => {
+            tracing::debug!(%error, "could not fence a site again after preparing it for a clone");
+            Ok(())
+        }
+        outcome => outcome,
     }
+}
+
+async fn set_fence(session: &mut Locked<impl DatabaseSession>) -> Result<(), DatabaseError> {
+    session.set_super_read_only().await?;
+    if session.observe().await?.is_fenced() {
+        session.disable_offline_mode().await?;
+    }
+    Ok(())
 }

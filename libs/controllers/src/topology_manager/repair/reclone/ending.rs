@@ -1,8 +1,9 @@
 //! The outcomes of a reclone: the site replicates from the primary, has become the primary, or the reclone fails.
 
-use bloodraven_failover::ownership::claim::Claim;
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Progress};
-use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
+use bloodraven_failover::replica::Change;
+use bloodraven_ports::{Authority, Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::latest::Group;
@@ -13,7 +14,8 @@ use super::evidence::read_tables;
 use super::{RecloneProgress, write_reclone_status};
 use crate::common::probe;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::repair::{Blocked, address, take_claim};
+use crate::replica;
+use crate::topology_manager::repair::{Blocked, take_claim};
 
 /// Completes the reclone of a site that has become the primary. Its server is only probed, never changed.
 pub(super) async fn complete_as_primary<P: Ports>(
@@ -135,11 +137,8 @@ async fn restore_delay<P: Ports>(
 ) -> Result<(), Blocked> {
     let taken = take_claim(ctx, group, owner, site, |status| status).await?;
     let restored = async {
-        let mut session = ctx.sessions.take_verified(&address(group, site)?).await?;
-        session.acquire_role_lock().await?;
-        taken.read_claimed_group(ctx).await?;
-        session.set_source_delay(seconds).await?;
-        session.apply_relay_log(false).await?;
+        let mut session = taken.lock(ctx, site).await?.session;
+        replica::apply(&mut session, &[Change::SetDelay(seconds), Change::StartApplier]).await?;
         ctx.release_role_lock(session).await;
         Ok(())
     };
@@ -160,14 +159,18 @@ pub(super) async fn fail_reclone<P: Ports>(
 ) -> Result<RecloneProgress, Blocked> {
     let taken = match take_claim(ctx, group, owner, &reclone.site, |status| status).await {
         Ok(taken) => taken,
-        Err(Blocked::Owned(Claim::Held { .. })) => {
-            cancel_clone(ctx, group, &reclone).await?;
+        Err(Blocked::Owned(hold @ Claim::Held { .. })) => {
+            let authority = ctx.authority(&group.key, |now| {
+                let holder = claim::holder(now);
+                (holder == hold).then_some(()).ok_or(Blocked::Owned(holder))
+            });
+            cancel_clone(ctx, group, &reclone, &authority).await?;
             return end_reclone(ctx, group, reclone, ReclonePhase::Failed, why.to_owned()).await;
         }
         Err(blocked) => return Err(blocked),
     };
     let ended = async {
-        cancel_clone(ctx, group, &reclone).await?;
+        cancel_clone(ctx, group, &reclone, &taken.authority(ctx)).await?;
         let group = taken.read_claimed_group(ctx).await?;
         end_reclone(ctx, &group, reclone, ReclonePhase::Failed, why.to_owned()).await
     };
@@ -177,7 +180,12 @@ pub(super) async fn fail_reclone<P: Ports>(
 }
 
 /// Kills the clone session and fences the site, unless an administrator or a controller has since made it writable.
-async fn cancel_clone<P: Ports>(ctx: &StepContext<P>, group: &Group, reclone: &Reclone) -> Result<(), Blocked> {
+async fn cancel_clone<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    reclone: &Reclone,
+    authority: &impl Authority<Error = Blocked>,
+) -> Result<(), Blocked> {
     let Some(site) = group.site(&reclone.site) else {
         return Ok(());
     };
@@ -197,7 +205,7 @@ async fn cancel_clone<P: Ports>(ctx: &StepContext<P>, group: &Group, reclone: &R
     // A site that was prepared for a clone that is no longer running is not fully fenced, and still blocks
     // applications.
     if !seen.serves_writes() {
-        restore_fence(&mut session).await;
+        restore_fence(session, authority).await?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use bloodraven_failover::lineage::tombstones::tombstones_for;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone as rule;
 use bloodraven_failover::repair::reclone::reservation::Reservation;
+use bloodraven_failover::view::primary;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports};
 use bloodraven_types::Reclone;
@@ -13,7 +14,6 @@ use bloodraven_types::latest::Group;
 
 use super::survey_sites;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::converge::is_current_primary;
 use crate::topology_manager::repair::{Blocked, address};
 
 /// The reclone's timeouts are checked at this interval.
@@ -58,7 +58,7 @@ pub(super) async fn reserve_gtids<P: Ports>(
         let semi_sync = session.read_semi_sync().await?.source;
         // `super_read_only` does not stop an empty transaction.
         let may_commit = claim::holder(&current) == Claim::Free
-            && is_current_primary(&current, primary)
+            && primary::current(&current) == Some(primary)
             && rule::active_reclone(&current) == Some(reclone)
             && semi_sync.is_none_or(|source| !source.enabled || source.clients >= source.wait_for)
             && session.observe().await?.serves_writes();

@@ -1,0 +1,53 @@
+//! Confirms a pass's mandate, and writes the status under it.
+
+use bloodraven_failover::replica::{Desired, RecordChange};
+use bloodraven_ports::{Authority, DatabaseError, GroupStore, Ports, StoreError};
+
+use crate::common::step_context::StepContext;
+
+/// How many times a status write is attempted when it conflicts with another writer.
+const MAX_WRITE_ATTEMPTS: usize = 4;
+
+/// Why a pass failed. The next pass starts over.
+#[derive(Debug, thiserror::Error)]
+pub enum PassError {
+    /// Another controller or run holds the claim, or the primary has changed.
+    #[error("another controller or run currently holds the claim")]
+    Busy,
+    /// A server operation failed.
+    #[error(transparent)]
+    Server(#[from] DatabaseError),
+    /// The group could not be read or written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+pub(super) fn authority<'a, P: Ports>(
+    ctx: &'a StepContext<P>,
+    desired: &'a Desired<'a>,
+) -> impl Authority<Error = PassError> + 'a {
+    ctx.authority(&desired.group.key, |group| {
+        desired.is_allowed_by(group).then_some(()).ok_or(PassError::Busy)
+    })
+}
+
+/// Changes the status with a write that is conditional on a version in which the mandate holds.
+pub(crate) async fn record<P: Ports>(
+    ctx: &StepContext<P>,
+    desired: &Desired<'_>,
+    change: &RecordChange,
+) -> Result<(), PassError> {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
+        let mut group = authority(ctx, desired).confirm().await?;
+        let next = change.apply(&group);
+        if next == group {
+            return Ok(());
+        }
+        group.added_status = next.added_status;
+        match ctx.store.write_status(&group, &next.base.status).await {
+            Err(StoreError::Conflict { .. }) => {}
+            written => return Ok(written.map(drop)?),
+        }
+    }
+    Err(PassError::Busy)
+}

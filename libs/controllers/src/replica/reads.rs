@@ -1,0 +1,204 @@
+//! Collects the evidence that a plan asks for.
+
+use std::time::Duration;
+
+use bloodraven_failover::checks::channel_tls;
+use bloodraven_failover::durability;
+use bloodraven_failover::replica::comparison::{Comparison, Verdict};
+use bloodraven_failover::replica::{ConvergenceResult, Read, SourceState};
+use bloodraven_failover::view::ServerView;
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::{Authority, Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
+use bloodraven_types::SiteName;
+use futures::future::join_all;
+
+use super::mandate;
+use super::pass::Pass;
+use crate::common::probe;
+
+/// How long a commit in the primary's binary log may take to appear in `gtid_executed`. Allows for a stalled disk.
+const COMMIT_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the other sites may take to show that they have a relay log's transactions.
+const WITNESS_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a failover's target may take to apply what a spare has received.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl<P: Ports> Pass<'_, P> {
+    pub(super) async fn read(&mut self, read: Read) -> Result<(), DatabaseError> {
+        let (ctx, desired) = (self.ctx, self.desired);
+        let group = desired.group;
+        match read {
+            Read::Confirmed => {
+                self.evidence.confirmed = Some(mandate::authority(ctx, desired).confirm().await.ok().map(Box::new))
+            }
+            Read::MayRestart { max_backoff } => {
+                let (site, now) = (desired.name(), ctx.clock.monotonic());
+                self.evidence.may_restart =
+                    Some(
+                        ctx.restarts
+                            .try_restart_with_max_backoff(max_backoff, &group.key, site, now),
+                    );
+            }
+            Read::Server => self.evidence.server = Some(observe(self.session().await?).await?),
+            Read::Executed => self.evidence.executed = Some(self.session().await?.read_gtid_executed().await?),
+            Read::Settings => self.evidence.settings = Some(self.session().await?.channel_settings().await?),
+            Read::IsReceiverPaused => {
+                let channels = self.session().await?.channel_settings().await?;
+                self.evidence.is_receiver_paused = Some(channels.iter().any(|channel| channel.is_receiver_paused));
+            }
+            Read::TlsNote => {
+                let (tls, configured) = (
+                    self.session().await?.channel_tls().await?,
+                    ctx.sessions.configured_tls(),
+                );
+                self.evidence.tls_note = Some(tls.and_then(|tls| channel_tls::tls_status_note(&tls, &configured)));
+            }
+            Read::SemiSync => self.evidence.semi_sync = Some(self.session().await?.read_semi_sync().await?),
+            Read::Commits => self.evidence.commits = Some(self.session().await?.commit_activity().await?),
+            Read::HasNoDataChanges { server, errant } => {
+                let confirmed = self.evidence.confirmed.clone().flatten();
+                let (group, session) = (confirmed.as_deref().unwrap_or(group), self.session().await?);
+                self.evidence.has_no_data_changes = Some(
+                    ctx.errant_proofs
+                        .has_no_data_changes(group, session, server, &errant)
+                        .await?,
+                );
+            }
+            Read::Comparison { replica, harmless } => {
+                self.evidence.comparison = Some(self.compare(&replica, &harmless).await?)
+            }
+            Read::SourceSemiSync => {
+                let mut source = self.take_source().await?;
+                self.evidence.source_semi_sync = Some(source.read_semi_sync().await?.source);
+                ctx.sessions.put(source);
+            }
+            Read::SourceState => {
+                let mut source = self.take_source().await?;
+                let clients = source.read_semi_sync().await?.source.map_or(0, |source| source.clients);
+                let (server, executed) = source.read_gtid_executed().await?;
+                self.evidence.source_state = Some(SourceState {
+                    clients,
+                    server,
+                    executed,
+                });
+                ctx.sessions.put(source);
+            }
+            Read::SourceCommits => {
+                let mut source = self.take_source().await?;
+                self.evidence.source_commits = Some(source.commit_activity().await?);
+                ctx.sessions.put(source);
+            }
+            // The receiver is stopped during these two reads, and must be started again even if they fail.
+            Read::IsSourceStarved => {
+                self.evidence.is_source_starved = Some(self.is_source_starved().await.unwrap_or_default())
+            }
+            Read::HasSourceApplied { transactions } => {
+                let waited = self.wait_for_source(&transactions).await;
+                if let Err(error) = &waited {
+                    tracing::info!(group = %group.key, %error, "could not attach an acknowledger to the target before the fence");
+                }
+                self.evidence.has_source_applied = Some(waited.unwrap_or_default());
+            }
+            Read::Witnesses => {
+                let answers =
+                    probe::probe_sites_within(ctx, self.evidence.group(desired), &[], WITNESS_PROBE_TIMEOUT).await;
+                let sets = answers
+                    .into_iter()
+                    .filter_map(|(site, answer)| Some((site, ServerView::try_from(answer.ok()?).ok()?.executed)));
+                self.evidence.witnesses = Some(sets.collect());
+            }
+            Read::Peers { sites } => {
+                let probes = sites.into_iter().map(|site| async move {
+                    probe::probe_site(ctx, group, group.site(&site)?)
+                        .await
+                        .ok()?
+                        .try_into()
+                        .ok()
+                });
+                self.evidence.peers = Some(join_all(probes).await.into_iter().flatten().collect());
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_source_starved(&mut self) -> Result<bool, DatabaseError> {
+        let mut source = self.take_source().await?;
+        let is_starved = (source.read_semi_sync().await?.source).is_some_and(durability::is_starved);
+        if is_starved {
+            self.source = Some(source);
+        } else {
+            self.ctx.sessions.put(source);
+        }
+        Ok(is_starved)
+    }
+
+    async fn wait_for_source(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
+        let mut source = self.take_source().await?;
+        let has_applied = source
+            .wait_for_executed(&transactions.to_string(), CATCH_UP_TIMEOUT)
+            .await?;
+        self.source = Some(source);
+        Ok(has_applied)
+    }
+
+    async fn compare(
+        &mut self,
+        replica: &ServerView,
+        harmless: &GtidSet,
+    ) -> Result<Option<ConvergenceResult>, DatabaseError> {
+        let (ctx, desired) = (self.ctx, self.desired);
+        let comparison = match Comparison::begin(replica, desired.source) {
+            Ok(comparison) => comparison,
+            Err(result) => return Ok(Some(result)),
+        };
+        let mut source = self.take_source().await?;
+        let (server, mut executed) = source.read_gtid_executed().await?;
+        if let Some(commits) = comparison.possible_commits(server, &executed) {
+            source
+                .wait_for_executed(&commits.to_string(), COMMIT_VISIBILITY_TIMEOUT)
+                .await?;
+            (_, executed) = source.read_gtid_executed().await?;
+            // A commit that waits for acknowledgements is visible only on the replicas that have it, for as long as it waits.
+            if (source.read_semi_sync().await?.source).is_some_and(|source| source.waiting > 0) {
+                executed = executed.union(&commits);
+            }
+        }
+        let result = match comparison.judge(self.evidence.group(desired), server, &executed, harmless) {
+            Verdict::Diverged(result) => Some(result),
+            Verdict::Repoint(kept) => comparison.find_purged_gap(&kept, &source.read_gtid_purged().await?),
+            Verdict::Behind => {
+                let purged = source.read_gtid_purged().await?;
+                let transactions = observe(self.session().await?).await?.transactions();
+                comparison
+                    .find_purged_gap(&transactions, &purged)
+                    .or(Some(ConvergenceResult::CONVERGED))
+            }
+            Verdict::CaughtUp => {
+                let lacks_data =
+                    ctx.table_presence
+                        .lacks_data(&mut source, server, self.session().await?, replica.server_uuid);
+                Some(if lacks_data.await? {
+                    comparison.without_data()
+                } else {
+                    ConvergenceResult::CONVERGED
+                })
+            }
+        };
+        ctx.sessions.put(source);
+        Ok(result)
+    }
+}
+
+/// Reads the server's state, and parses its GTID sets.
+pub(crate) async fn observe(session: &mut impl DatabaseSession) -> Result<ServerView, DatabaseError> {
+    let observed = session.observe().await?;
+    parse(&session.address().site, observed)
+}
+
+pub(super) fn parse(site: &SiteName, observed: ServerObservation) -> Result<ServerView, DatabaseError> {
+    ServerView::try_from(observed).map_err(|error| DatabaseError::Malformed {
+        site: site.clone(),
+        statement: "SELECT @@GLOBAL.gtid_executed".to_owned(),
+        detail: error.to_string(),
+    })
+}

@@ -1,0 +1,287 @@
+//! Combines what is known about a group's sites into `status.sites` and `status.activeSite`.
+
+mod inherited;
+mod status;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bloodraven_failover::fitness::Tracker;
+use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
+use bloodraven_failover::health::readers::Readers;
+use bloodraven_failover::repair::rejoin;
+use bloodraven_failover::replica::ConvergenceResult;
+use bloodraven_failover::status::history;
+use bloodraven_failover::status::summary::ConditionState;
+use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
+use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{SiteName, SiteState};
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use self::inherited::Inherited;
+use super::data_problems;
+use super::findings::SiteFindings;
+use super::loss_detector::LossDetector;
+use crate::common::pace::Pace;
+use crate::common::presence::ControllerPresence;
+use crate::common::step_context::StepContext;
+use crate::topology_manager::context::{GroupContext, PresenceResponder};
+use crate::topology_manager::latest_probes::LatestProbes;
+use crate::topology_manager::report::{GaugeReset, Report, Reporter};
+use crate::topology_manager::routine::{ProbeSignal, Routine};
+use crate::topology_manager::site::{SiteChange, SiteUpdate};
+
+pub(crate) struct Topology<P: Ports, B> {
+    ctx: StepContext<P>,
+    losses: LossDetector<P, B>,
+    report: Reporter,
+    _reset: GaugeReset,
+    group: watch::Receiver<Arc<Group>>,
+    /// The primary's observed state, for the repair task.
+    primary_sight: watch::Sender<PrimaryState>,
+    sites: BTreeMap<SiteName, SiteFindings>,
+    inherited: Inherited,
+    fitness: Tracker,
+    readers: Readers,
+    /// When a site was last seen able to commit. Initially, when probing started.
+    written_at: Duration,
+    /// When to rebuild the metrics and the status although nothing has changed.
+    routine: Routine,
+    /// The number of updates that may have changed them, apart from GTID sets and times.
+    changes: u64,
+    /// Whether a site could commit when the status was last built.
+    can_commit: bool,
+    /// The latest site status, for the task that writes it.
+    updates: watch::Sender<Option<SitesUpdate>>,
+    latest_probes: LatestProbes,
+    controllers: ControllerPresence,
+    pace: Pace,
+    /// The latest state of `FailoverReady`, for the task that writes it.
+    pub(crate) forecasts: watch::Sender<Option<ConditionState>>,
+}
+
+impl<P: Ports, B: Bus> Topology<P, B> {
+    pub(crate) fn new<K>(
+        context: GroupContext<P, B, K>,
+        group: watch::Receiver<Arc<Group>>,
+        first: &Group,
+        primary_sight: watch::Sender<PrimaryState>,
+        updates: watch::Sender<Option<SitesUpdate>>,
+    ) -> Self {
+        let losses = LossDetector::new(&context, first);
+        let GroupContext {
+            ctx,
+            report,
+            pace,
+            latest_probes,
+            controllers,
+            ..
+        } = context;
+        let reset = GaugeReset {
+            group: group.borrow().clone(),
+            report: Reporter::clone(&report),
+        };
+        let sites = first
+            .spec
+            .sites
+            .iter()
+            .map(|site| (site.name.clone(), SiteFindings::new(first, site)));
+        let inherited = Inherited::new(first, ctx.clock.monotonic());
+        Self {
+            written_at: ctx.clock.monotonic(),
+            readers: Readers::new(first, ctx.clock.monotonic()),
+            ctx,
+            losses,
+            report,
+            _reset: reset,
+            group,
+            primary_sight,
+            sites: sites.collect(),
+            fitness: Tracker::new(first),
+            inherited,
+            routine: Routine::new(pace.clone()),
+            changes: 0,
+            can_commit: false,
+            updates,
+            latest_probes,
+            controllers,
+            pace,
+            forecasts: watch::Sender::default(),
+        }
+    }
+
+    pub(crate) async fn run<R: PresenceResponder>(
+        mut self,
+        mut news: mpsc::Receiver<SiteUpdate>,
+        presence: BoxFuture<'static, Option<R>>,
+        cancel: CancellationToken,
+    ) {
+        let Some(mut presence) = presence.await else { return };
+        let first = self.group.borrow().clone();
+        let key = first.key.clone();
+        let restored = cancel
+            .run_until_cancelled(Box::pin(data_problems::load(&self.ctx, &first)))
+            .await;
+        self.fitness.restore(restored.unwrap_or_default());
+        drop(first);
+        loop {
+            let is_ready = self.has_probed_every_site();
+            let update = tokio::select! {
+                biased;
+                () = cancel.cancelled() => break,
+                // Presence requests go first. They are rare, site updates never let up when the API server is slow, and
+                // a manager that does not reply counts as absent.
+                open = presence.reply(is_ready) => {
+                    if open {
+                        continue;
+                    }
+                    break;
+                }
+                () = self.losses.wait_for_turn(&key) => continue,
+                update = news.recv() => match update {
+                    Some(update) => update,
+                    None => break,
+                },
+            };
+            if self.group.has_changed().is_err() {
+                break;
+            }
+            self.apply_update(update);
+            // The sites are probed together, so their updates often arrive together.
+            for _ in 0..news.len() {
+                news.try_recv().into_iter().for_each(|update| self.apply_update(update));
+            }
+            let group = self.group.borrow().clone();
+            let sight = Box::pin(self.losses.evaluate_primary(&group, &mut self.sites, &self.fitness)).await;
+            let has_changed = self.primary_sight.send_if_modified(|known| {
+                let other = *known != sight;
+                *known = sight;
+                other
+            });
+            self.changes += u64::from(has_changed);
+            let (signal, now) = (ProbeSignal::after_changes(self.changes), self.ctx.clock.monotonic());
+            if self.routine.is_due(signal, &group, now) {
+                self.report_sites(&group);
+                self.report_runs(&group);
+                self.publish_status(&group);
+                self.routine.record_healthy(signal, &group, now);
+            } else if self.can_commit {
+                self.written_at = now;
+            }
+        }
+    }
+
+    /// Whether every site has been probed and has a known state.
+    fn has_probed_every_site(&self) -> bool {
+        self.sites
+            .values()
+            .all(|site| site.detector.status().state != SiteState::Unknown)
+    }
+
+    fn apply_update(&mut self, SiteUpdate { site: name, change }: SiteUpdate) {
+        self.changes += u64::from(!matches!(change, SiteChange::Probed(..)));
+        let Some(site) = self.sites.get_mut(&name) else { return };
+        let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
+        match change {
+            SiteChange::Probed(look, generation) => self.apply_probe(&name, look, generation),
+            SiteChange::Inspected(inspection) => {
+                self.fitness
+                    .record_inspection(&group, &name, *inspection, clock.now(), clock.monotonic());
+            }
+            SiteChange::TablesCompared(compared) => self.fitness.record_tables(&group, &name, &compared, clock.now()),
+            SiteChange::Converged(primary, result) => self.apply_convergence(&name, &primary, *result),
+            SiteChange::SemiSync(problem) => site.semi_sync_problem = problem,
+            SiteChange::Sidecar(problem) => site.sidecar = Some(problem),
+            SiteChange::Accounts(problems) => site.accounts = problems,
+            SiteChange::SavedTail(saved) => site.saved_tail = saved,
+            SiteChange::UnfencedShutdown(was_seen) => site.had_unfenced_shutdown = was_seen,
+            SiteChange::Certificate(end) => site.certificate_end = Some(end),
+        }
+    }
+
+    /// Divergence from a site that is no longer the primary means nothing, so the previous result stays until the replica has
+    /// been compared with the new one.
+    fn apply_convergence(&mut self, name: &SiteName, primary: &SiteName, result: ConvergenceResult) {
+        let is_moot = self
+            .writable_site()
+            .map_or(result.divergent.is_some(), |writable| writable != *primary);
+        let Some(site) = self.sites.get_mut(name) else { return };
+        // A failed probe of the primary does not show that a replica no longer needs a reclone.
+        let says_nothing =
+            result.reason == ConvergenceReason::ProbeFailed && site.converged.as_ref().is_some_and(needs_reclone);
+        if !is_moot && !says_nothing {
+            site.set_convergence(Some(result));
+        }
+    }
+
+    fn apply_probe(&mut self, name: &SiteName, look: ProbeOutcome, generation: u64) {
+        let group = self.group.borrow().clone();
+        let Some(site) = group.site(name) else { return };
+        let Some(findings) = self.sites.get_mut(name) else {
+            return;
+        };
+        let detector = &mut findings.detector;
+        let before = detector.status().state;
+        let summarize = |detector: &SiteDetector| {
+            let status = detector.status();
+            (
+                status.state,
+                status.replicating,
+                status.seconds_behind_source,
+                detector.is_failing(),
+            )
+        };
+        let summary = summarize(detector);
+        let mut spec = Cow::Borrowed(&group.spec);
+        // The target of the durable failover record is expected to be writable, so one probe is enough.
+        if history::failover_record(&group)
+            .ok()
+            .flatten()
+            .is_some_and(|record| record.target == *name)
+        {
+            spec.to_mut().recovery_threshold = 1;
+        }
+        let (now, monotonic) = (self.ctx.clock.now(), self.ctx.clock.monotonic());
+        if detector.record_probe(&spec, site, &look, now, monotonic) {
+            let after = detector.status().state;
+            tracing::info!(group = %group.key, site = %name, from = %before, to = %after, "state transition");
+            let (site, from, to) = (name, before, after);
+            (self.report)(&group.key, Report::Transition { site, from, to });
+        }
+        self.changes += u64::from(summary != summarize(detector));
+        findings.is_unreported = true;
+        // One lost probe changes nothing that is known about a replica.
+        let is_lost = matches!(detector.status().state, SiteState::Unreachable | SiteState::Saturated);
+        match &look {
+            ProbeOutcome::Responded(answer) => {
+                self.fitness.record_probe(&group, name, answer, now, monotonic);
+                self.changes += u64::from(findings.generation.replace(generation) != Some(generation));
+                // The primary has no source to converge on.
+                if answer.serves_writes() {
+                    findings.set_convergence(None);
+                }
+                findings.probe = Some(look);
+            }
+            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
+                self.fitness.record_failed_probe(name, monotonic);
+                if is_lost {
+                    findings.set_convergence(None);
+                    findings.semi_sync_problem = None;
+                }
+            }
+        }
+    }
+}
+
+/// Whether the replica can only be recovered by a reclone.
+fn needs_reclone(converged: &ConvergenceResult) -> bool {
+    rejoin::derive_recovery_state(converged.state, converged.reason) == Some(RecoveryState::NeedsReclone)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,84 @@
+//! What a site should be, and the mandate under which it may be changed.
+
+use bloodraven_types::group::ClaimStatus;
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Phase, RunId, RunRef, SiteName, SiteSpec};
+
+use crate::durability::{self, AckDuty};
+use crate::fitness;
+use crate::ownership::claim::{self, Claim};
+use crate::view::primary;
+
+/// Why a pass may change a site. It is confirmed under the site's role lock, and with every write of the status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mandate {
+    /// The claim is free, and the source is the primary.
+    Unclaimed,
+    /// This run has promoted the source, and nothing else has taken the claim.
+    AfterPromotion(RunRef),
+    /// The source is the primary, and the claim has the same holder as when the pass began. Under a tool's claim, only the
+    /// changes that let hanging commits complete are made.
+    SemiSync,
+    /// This run is about to get the claim, and the source is its target.
+    Spare(RunId),
+}
+
+impl Mandate {
+    /// Whether the holder of the role lock gets time to finish before it is killed. The promoter attaches replicas after its
+    /// run has released the claim, and under `SemiSync` an interruption would prolong the write outage.
+    pub const fn waits_for_lock_holder(&self) -> bool {
+        matches!(self, Self::Unclaimed | Self::SemiSync)
+    }
+}
+
+/// The goal of one pass over one site.
+#[derive(Clone, Debug)]
+pub struct Desired<'a> {
+    /// The group when the pass began. It may come from a cache.
+    pub group: &'a Group,
+    /// The site.
+    pub site: &'a SiteSpec,
+    /// The site to replicate from. For the primary, the site itself.
+    pub source: &'a SiteSpec,
+    /// The right to change the site.
+    pub mandate: Mandate,
+}
+
+impl Desired<'_> {
+    /// The site's name.
+    pub const fn name(&self) -> &SiteName {
+        &self.site.name
+    }
+
+    /// Whether the site should acknowledge its source's commits.
+    pub fn duty(&self) -> AckDuty {
+        durability::ack_duty(self.group, &self.source.name, self.site)
+    }
+
+    /// Whether the mandate holds in this version of the group.
+    pub fn is_allowed_by(&self, group: &Group) -> bool {
+        let (holder, source) = (claim::holder(group), Some(&self.source.name));
+        match &self.mandate {
+            Mandate::Unclaimed => holder == Claim::Free && primary::current(group) == source,
+            Mandate::AfterPromotion(about) => durability::promotion_target(group, about) == source,
+            // A renewal can move the claim to this site.
+            Mandate::SemiSync => {
+                holder == claim::holder(self.group)
+                    && primary::observed(group) == source
+                    && (holder == Claim::Free || !is_claimed_site(group, self.name()))
+            }
+            Mandate::Spare(id) => {
+                claim::live_run(group).is_some_and(|run| run.run_id == *id && run.phase == Phase::Admitting)
+                    && holder == Claim::Free
+                    && group.spec == self.group.spec
+                    && !fitness::is_paused(group, self.name())
+            }
+        }
+    }
+}
+
+fn is_claimed_site(group: &Group, site: &SiteName) -> bool {
+    let beside = ClaimStatus::beside(group);
+    let mut claims = group.status.claim.iter().chain(&beside);
+    claims.any(|claim| claim.site.as_ref() == Some(site))
+}

@@ -1,0 +1,10 @@
+//! The plans that give a replica its source.
+
+mod after_promotion;
+mod convergence;
+mod repoint;
+mod spare;
+
+pub use after_promotion::{FencedSource, sites_to_repoint};
+pub use convergence::Convergence;
+pub use spare::Spare;

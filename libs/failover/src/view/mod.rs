@@ -1,0 +1,7 @@
+//! What a group's object and its servers' responses mean, so that no decision interprets the raw fields itself.
+
+pub mod primary;
+pub mod recorded;
+mod server;
+
+pub use server::{InvalidGtidSet, ServerView, points_to};

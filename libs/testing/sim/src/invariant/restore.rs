@@ -1,0 +1,124 @@
+//! The invariants of a restore.
+
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::restore::{self, record};
+use bloodraven_types::SiteName;
+use bloodraven_types::group::ClaimKind;
+use bloodraven_types::latest::Group;
+
+use super::Invariant;
+use crate::call::Call;
+use crate::restore_state::RESTORE_OPERATION;
+use crate::server::Server;
+use crate::statement::Kind;
+use crate::transaction::Transaction;
+use crate::world::WorldState;
+
+impl WorldState {
+    /// Checks that a restore makes no server writable, and discards no data before it has recorded that.
+    pub(super) fn check_restore_statement(&mut self, call: &Call, kind: Kind) {
+        let is_recorded = restore::unfinished(self.api.group()).is_some();
+        if kind == Kind::OpenForWrites || kind == Kind::PrepareForClone && !is_recorded {
+            self.record_violation(
+                Invariant::RestoreReversible,
+                format_args!("{} on \"{}\"", kind.text(), call.site),
+            );
+        }
+    }
+
+    /// Checks the writes that take the claim and that pass the point of no return.
+    pub(super) fn check_restore_record(&mut self, before: &Group, after: &Group) {
+        self.record_rival();
+        let holder = claim::holder(before);
+        let gives_way = matches!(
+            holder,
+            Claim::Free
+                | Claim::Other {
+                    kind: ClaimKind::Emergency | ClaimKind::Restore,
+                    ..
+                }
+        );
+        if before.status.claim != after.status.claim && !gives_way {
+            self.record_violation(
+                Invariant::OneClaim,
+                format_args!("a restore took the claim from {holder:?}"),
+            );
+        }
+        if restore::unfinished(before).is_some() || restore::unfinished(after).is_none() {
+            return;
+        }
+        // A paused site keeps its data.
+        let (acknowledged, servers) = (std::mem::take(&mut self.history.acknowledged), self.participants());
+        let lost = acknowledged
+            .iter()
+            .filter(|write| !write.is_exempt)
+            .map(|write| write.transaction)
+            .find(|write| {
+                servers.iter().any(|server| server.has_executed(*write))
+                    && !self
+                        .restore
+                        .archived
+                        .contains_gtid(write.origin.as_uuid(), None, write.number)
+            });
+        self.restore.discarded = servers.iter().fold(self.restore.discarded.clone(), |all, server| {
+            all.union(&server.executed)
+        });
+        if let Some(lost) = lost {
+            self.record_violation(
+                Invariant::RestoreReversible,
+                format_args!("acknowledged {lost:?} is not archived"),
+            );
+        }
+    }
+
+    /// Checks a commit that was acknowledged to a client.
+    pub(crate) fn check_restored_write(&mut self, site: &SiteName, write: Transaction) {
+        let group = self.api.group();
+        if group.status.restore.is_none() || self.is_excused(site) {
+            return;
+        }
+        let fault = if restore::unfinished(group).is_some() {
+            "during the restore"
+        } else if !self.servers.get(site).is_some_and(|server| self.is_restored(server)) {
+            "on the old data"
+        } else if self
+            .restore
+            .discarded
+            .contains_gtid(write.origin.as_uuid(), None, write.number)
+        {
+            "with a discarded GTID"
+        } else {
+            return;
+        };
+        self.record_violation(
+            Invariant::RestoredData,
+            format_args!("\"{site}\" acknowledged {write:?} {fault}"),
+        );
+    }
+
+    /// Checks that the restore has ended, and has replaced the data of all sites or of none.
+    pub(crate) fn check_restore_end(&mut self, must_succeed: bool) {
+        let (group, result) = (self.api.group(), self.restore.result.clone());
+        let has_succeeded = result == Some(Ok(()));
+        if restore::is_replacing_data(group) || group.annotation(RESTORE_OPERATION).is_some() {
+            self.record_violation(Invariant::Completion, "the restore has not ended");
+        } else if (has_succeeded || group.status.restore.is_some())
+            && !self.participants().into_iter().all(|server| self.is_restored(server))
+        {
+            self.record_violation(Invariant::RestoredData, "a site that is not paused has the old data");
+        } else if must_succeed && !has_succeeded {
+            self.record_violation(Invariant::Progress, format_args!("the restore ended with {result:?}"));
+        }
+    }
+
+    fn participants(&self) -> Vec<&Server> {
+        record::participants(self.api.group())
+            .filter_map(|site| self.servers.get(&site.name))
+            .collect()
+    }
+
+    fn is_restored(&self, server: &Server) -> bool {
+        let restore = self.api.group().status.restore.as_deref();
+        restore.is_some_and(|restore| server.executed.contains_gtid(restore.marker.as_uuid(), None, 1))
+    }
+}
