@@ -189,14 +189,10 @@ pub trait DatabaseSession: Send + 'static {
     fn has_unapplied_relay_log(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
     /// The TLS settings of the connection to the source. `None` if there is no source (X-TLS-01).
-    fn channel_tls(&mut self) -> impl Future<Output = Result<Option<ChannelTls>, DatabaseError>> + Send {
-        async { Ok(None) }
-    }
+    fn channel_tls(&mut self) -> impl Future<Output = Result<Option<ChannelTls>, DatabaseError>> + Send;
 
     /// The rows of `SHOW GRANTS` for the session's account. `None` if the adapter does not know them.
-    fn read_grants(&mut self) -> impl Future<Output = Result<Option<Vec<String>>, DatabaseError>> + Send {
-        async { Ok(None) }
-    }
+    fn read_grants(&mut self) -> impl Future<Output = Result<Option<Vec<String>>, DatabaseError>> + Send;
 
     /// Raises `max_connections` for `duration`, so that a full server accepts more connections. The server restores the
     /// limit even if the caller disappears. Refused while another session has raised it.
@@ -213,6 +209,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// The bytes that the latest clone into this server has copied, and their estimated total. `None` without the clone plugin.
     fn clone_progress(&mut self) -> impl Future<Output = Result<Option<(u64, u64)>, DatabaseError>> + Send;
+
+    /// Whether the session that has prepared the server for a clone is executing a statement.
+    fn is_clone_running(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
     /// Whether a proxy was registered on the server when this session last acquired the role lock. Sends nothing.
     fn had_proxies_at_role_lock(&self) -> bool {

@@ -22,9 +22,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 const NORMAL_RESTART_TIME: Duration = Duration::from_secs(45);
 /// How often a site may respond with other data, as it does for a moment after it has been told to restart.
 const POLLS_BEFORE_RESTART: u32 = 20;
-/// The same while the session of a clone whose connection was lost copies nothing. The clone may never have begun, and a server
-/// can take hours to notice that the client is gone. The next attempt kills the session.
-const POLLS_OF_IDLE_CLONE: u32 = 240;
 /// `ER_CLONE_DISK_SPACE`.
 const NO_SPACE_FOR_CLONE: u16 = 3873;
 /// How the server quotes `ENOSPC`.
@@ -39,7 +36,7 @@ pub(super) async fn replace_data(
     let (attempt, name) = (site.attempt, site.name().clone());
     let group = site.lock().await?;
     if restore::unfinished(&group).is_none_or(|restore| restore.marker != attempt.marker()) {
-        return Err(record::Refusal::Superseded.into());
+        return Err(RestoreError::other("status.restore has changed"));
     }
     let paused = || RestoreError::other("it has been paused");
     let spec = record::participants(&group)
@@ -115,9 +112,11 @@ async fn follow_clone(attempt: &impl Attempt, group: &Group, spec: &SiteSpec) ->
     Err(RestoreError::other("the clone makes no progress"))
 }
 
+/// A clone goes on without its connection. But if its statement was lost, its session is idle, and the server can take hours to
+/// notice that the client is gone. The next attempt kills that session.
 async fn wait_for_restart(attempt: &impl Attempt, group: &Group, spec: &SiteSpec, expected: &GtidSet) -> Result<()> {
     let clock = attempt.clock();
-    let (mut polls, mut known, since) = (0, None, clock.monotonic());
+    let (mut polls, since) = (0..POLLS_BEFORE_RESTART, clock.monotonic());
     loop {
         clock.sleep(POLL_INTERVAL).await;
         let Ok(mut site) = Site::open(attempt, group, spec).await else {
@@ -131,25 +130,16 @@ async fn wait_for_restart(attempt: &impl Attempt, group: &Group, spec: &SiteSpec
         if site.seen.executed == *expected {
             return Ok(());
         }
-        let (limit, progress) = match site.seen.clone_session {
-            Some(_) => (
-                POLLS_OF_IDLE_CLONE,
-                Some(site.session.get()?.clone_progress().await.ok()),
-            ),
-            None => (POLLS_BEFORE_RESTART, None),
-        };
-        polls = if std::mem::replace(&mut known, progress) == progress {
-            polls + 1
-        } else {
-            0
-        };
-        if polls > limit {
-            return Err(RestoreError::other(match progress {
-                Some(_) => "the connection of its clone was lost, and the clone makes no progress".to_owned(),
-                None => format!(
+        let has_session = site.seen.clone_session.is_some();
+        let has_ended = !has_session || site.session.get()?.is_clone_running().await == Ok(false);
+        if has_ended && polls.next().is_none() {
+            return Err(RestoreError::other(if has_session {
+                "the connection of its clone was lost, and no clone is running".to_owned()
+            } else {
+                format!(
                     "it has the transactions \"{}\" after its clone; see its error log",
                     site.seen.executed
-                ),
+                )
             }));
         }
     }

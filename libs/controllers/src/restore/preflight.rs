@@ -51,11 +51,7 @@ async fn check_site<A: Attempt>(backup: &impl Backup<A>, site: &mut Site<'_, A>)
         ));
     }
     let allows_clone = |grant: &String| grant.contains("CLONE_ADMIN") || grant.contains("ALL PRIVILEGES ON *.*");
-    if session
-        .read_grants()
-        .await?
-        .is_some_and(|grants| !grants.iter().any(allows_clone))
-    {
+    if !session.read_grants().await?.iter().flatten().any(allows_clone) {
         return Err(RestoreError::other(
             "the controllers' account lacks CLONE_ADMIN; run `kubectl bloodraven prepare`",
         ));

@@ -77,9 +77,8 @@ impl<'a, A: Attempt> Site<'a, A> {
     }
 
     pub(super) async fn read_channel(&mut self) -> Result<Option<SavedChannel>> {
-        let (tls, channel) = (self.session.get()?.channel_tls().await?, self.seen.channels.first());
-        let tls = tls.unwrap_or_default();
-        Ok(channel.map(|channel| SavedChannel::new(self.name().clone(), channel.delay_seconds, tls)))
+        let channel = self.session.get()?.channel_tls().await?.zip(self.seen.channels.first());
+        Ok(channel.map(|(tls, channel)| SavedChannel::new(self.name().clone(), channel.delay_seconds, tls)))
     }
 
     /// Taking the lock kills its holder, so the claim is also checked before that.

@@ -42,6 +42,17 @@ impl MysqlSession {
         }
     }
 
+    pub(super) async fn is_clone_session_busy(&self) -> Result<bool, DatabaseError> {
+        let statement = Statement::read_only(format!(
+            "SELECT EXISTS (SELECT 1 FROM information_schema.processlist \
+             WHERE id = IS_USED_LOCK('{CLONE_LOCK}') AND command <> 'Sleep') AS is_busy"
+        ));
+        self.read(statement, self.statement_timeout(), |answer| {
+            column(only_row(answer, 0)?, "is_busy")
+        })
+        .await
+    }
+
     /// Takes the clone lock for the rest of this session, disconnects applications, and marks the server's data as
     /// discarded.
     pub(super) async fn prepare_for_clone(&self) -> Result<(), DatabaseError> {

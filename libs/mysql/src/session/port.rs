@@ -305,6 +305,10 @@ impl DatabaseSession for MysqlSession {
         self.read_clone_progress().await
     }
 
+    async fn is_clone_running(&mut self) -> Result<bool, DatabaseError> {
+        self.is_clone_session_busy().await
+    }
+
     async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
         self.read_table_inventory().await
     }

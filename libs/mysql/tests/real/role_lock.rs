@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_lab::{FaultNetwork, LinkFault, LinkRule};
+use bloodraven_lab::{FaultNetwork, LinkFault, LinkRule, Wait};
 use bloodraven_mysql::MysqlDatabase;
 use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, RoleStatements, ServerAddress};
 use mysql_async::prelude::Queryable as _;
@@ -136,4 +136,27 @@ async fn a_holder_that_cannot_be_killed_keeps_the_role_lock() {
         .await
         .unwrap();
     assert_eq!(session.acquire_role_lock().await.unwrap().killed_holder, None);
+}
+
+/// A session that has prepared a clone counts as running one only while it executes a statement.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_session_runs_no_clone() {
+    let lab = one_server("idle-clone").await;
+    let (mut cloner, mut other) = (session(&lab, SOURCE).await, session(&lab, SOURCE).await);
+    cloner.prepare_for_clone().await.unwrap();
+    assert_eq!(
+        other.observe().await.unwrap().clone_session,
+        Some(cloner.connection_id())
+    );
+    let mut wait_until = async |is_running: bool| {
+        let wait = Wait::new("the state of the clone's session", Duration::from_secs(30));
+        while other.is_clone_running().await.unwrap() != is_running {
+            wait.retry_after(format!("running: {}", !is_running)).await.unwrap();
+        }
+    };
+    wait_until(false).await;
+    tokio::select! {
+        ended = cloner.wait_for_executed("3e11fa47-71ca-11e1-9e33-c80aa9429562:1", Duration::from_secs(60)) => panic!("{ended:?}"),
+        () = wait_until(true) => {}
+    }
 }

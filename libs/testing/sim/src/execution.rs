@@ -7,6 +7,7 @@ use bloodraven_ports::{DatabaseError, ReplicationSource, RoleLockAcquired};
 use crate::call::Call;
 use crate::mutant::Mutant;
 use crate::mysqld::Variable;
+use crate::processes::RESTORE;
 use crate::server::Server;
 use crate::statement::{Kind, Response, Statement, no_response_error, refused};
 use crate::world::WorldState;
@@ -49,6 +50,11 @@ impl WorldState {
             Statement::HasPartialTransaction => return Ok(Response::Waits(waits)),
             Statement::ScheduledEvents => return Ok(Response::Events(server.examination.events.clone())),
             Statement::AcquireRoleLock => return acquire_role_lock(server, call),
+            Statement::CloneFrom(donor) if call.by == RESTORE => {
+                // A clone never succeeds visibly, and its restart ends the role lock.
+                self.check_statement(call, kind);
+                return self.clone_server(call, donor);
+            }
             Statement::CloneFrom(donor) => return self.clone_server(call, donor),
             Statement::ReleaseRoleLock => {
                 server.role_lock_holder = server.role_lock_holder.filter(|holder| *holder != call.session);

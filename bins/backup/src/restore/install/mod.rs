@@ -9,6 +9,7 @@ mod space;
 mod timeline;
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use bloodraven_archive::{Entry, Plan};
 use bloodraven_bucket::Bucket;
@@ -24,6 +25,9 @@ use self::donor::Donor;
 use self::site::Site;
 use crate::scratch::FILE_SETTINGS;
 use crate::task::Task;
+
+/// Enough to copy the grant tables of a server with very many accounts.
+const DONOR_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The point that a plan leads to.
 pub(super) struct PlannedBackup<'a> {
@@ -105,11 +109,11 @@ impl Backup<Task> for PlannedBackup<'_> {
     }
 
     async fn rehearse(&self, donor: &mut Donor, site: &Site<'_>) -> Result<bool> {
-        donor.rehearse(site).await.map_err(failure)
+        on_donor(donor.rehearse(site)).await
     }
 
     async fn adopt(&self, donor: &mut Donor, accounts: Accounts) -> Result<()> {
-        donor.adopt(self.task, &accounts).await.map_err(failure)
+        on_donor(donor.adopt(self.task, &accounts)).await
     }
 
     async fn archive(&self, group: &Group, present: &GtidSet) -> Result<()> {
@@ -126,11 +130,11 @@ impl Backup<Task> for PlannedBackup<'_> {
     }
 
     async fn reserve_gtids(&self, donor: &mut Donor, expected: &GtidSet) -> Result<()> {
-        donor.reserve_gtids(expected).await.map_err(failure)
+        on_donor(donor.reserve_gtids(expected)).await
     }
 
     async fn offer(&self, donor: &mut Donor, site: &Site<'_>) -> Result<OutsideDonor> {
-        donor.imitate(site).await.map_err(failure)?;
+        on_donor(donor.imitate(site)).await?;
         Ok(donor.login.clone())
     }
 
@@ -138,5 +142,31 @@ impl Backup<Task> for PlannedBackup<'_> {
         timeline::begin(self.task, self.source, self.plan, purged, primary)
             .await
             .map_err(failure)
+    }
+}
+
+/// A hung scratch server must not keep the group fenced.
+async fn on_donor<T>(work: impl Future<Output = anyhow::Result<T>>) -> Result<T> {
+    let hung = "the restored copy does not respond; check the work volume and the pod's limits";
+    let result = tokio::time::timeout(DONOR_TIMEOUT, work).await;
+    result
+        .map_err(|_| RestoreError::Other(hung.to_owned()))?
+        .map_err(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A scratch server that never responds fails the attempt, while a slow one does not.
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_donor_fails_the_attempt() {
+        let slow = async {
+            tokio::time::sleep(Duration::from_secs(300)).await;
+            Ok(())
+        };
+        assert!(on_donor(slow).await.is_ok());
+        let error = on_donor::<()>(std::future::pending()).await.unwrap_err();
+        assert!(error.to_string().contains("does not respond"), "{error}");
     }
 }

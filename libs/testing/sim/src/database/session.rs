@@ -13,6 +13,7 @@ use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::ScheduledEvent;
+use bloodraven_types::tls::ChannelTls;
 
 use super::{SimSession, WAIT_POLL_INTERVAL};
 use crate::mutant::Mutant;
@@ -293,6 +294,29 @@ impl DatabaseSession for SimSession {
     /// The simulated data has no size.
     async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
         self.inspect(|_, _| Some((0, 0))).await
+    }
+
+    /// A simulated clone takes no time.
+    async fn is_clone_running(&mut self) -> Result<bool, DatabaseError> {
+        self.inspect(|_, _| false).await
+    }
+
+    /// Simulated channels are not encrypted.
+    async fn channel_tls(&mut self) -> Result<Option<ChannelTls>, DatabaseError> {
+        let state = self.world.state();
+        Ok(state
+            .servers
+            .get(&self.site)
+            .filter(|server| !server.channels.is_empty())
+            .map(|_| ChannelTls::default()))
+    }
+
+    async fn read_grants(&mut self) -> Result<Option<Vec<String>>, DatabaseError> {
+        let state = self.world.state();
+        Ok(state
+            .servers
+            .get(&self.site)
+            .map(|server| server.examination.grants.clone()))
     }
 
     async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {

@@ -3,6 +3,7 @@
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::restore::{self, record};
 use bloodraven_types::SiteName;
+use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::latest::Group;
 
@@ -18,7 +19,7 @@ impl WorldState {
     /// Checks that a restore makes no server writable, and discards no data before it has recorded that.
     pub(super) fn check_restore_statement(&mut self, call: &Call, kind: Kind) {
         let is_recorded = restore::unfinished(self.api.group()).is_some();
-        if kind == Kind::OpenForWrites || kind == Kind::PrepareForClone && !is_recorded {
+        if kind == Kind::OpenForWrites || matches!(kind, Kind::PrepareForClone | Kind::CloneFrom) && !is_recorded {
             self.record_violation(
                 Invariant::RestoreReversible,
                 format_args!("{} on \"{}\"", kind.text(), call.site),
@@ -26,7 +27,7 @@ impl WorldState {
         }
     }
 
-    /// Checks the writes that take the claim and that pass the point of no return.
+    /// Checks the writes that take the claim, pass the point of no return, and complete the restore.
     pub(super) fn check_restore_record(&mut self, before: &Group, after: &Group) {
         self.record_rival();
         let holder = claim::holder(before);
@@ -38,10 +39,23 @@ impl WorldState {
                     ..
                 }
         );
-        if before.status.claim != after.status.claim && !gives_way {
+        let is_promoting = before
+            .status
+            .emergency
+            .as_deref()
+            .is_some_and(|run| run.phase == EmergencyPhase::Promoting);
+        if before.status.claim != after.status.claim && (!gives_way || is_promoting) {
             self.record_violation(
                 Invariant::OneClaim,
                 format_args!("a restore took the claim from {holder:?}"),
+            );
+        }
+        let backup = self.restore.backup.as_ref().map(|backup| backup.contents);
+        let is_completion = restore::unfinished(before).is_some() && restore::unfinished(after).is_none();
+        if is_completion && self.participants().iter().any(|server| Some(server.contents) != backup) {
+            self.record_violation(
+                Invariant::RestoredData,
+                "a restored site does not have the backup's contents",
             );
         }
         if restore::unfinished(before).is_some() || restore::unfinished(after).is_none() {
@@ -99,6 +113,13 @@ impl WorldState {
     /// Checks that the restore has ended, and has replaced the data of all sites or of none.
     pub(crate) fn check_restore_end(&mut self, must_succeed: bool) {
         let (group, result) = (self.api.group(), self.restore.result.clone());
+        let is_in_service = |server: &Server| {
+            server.accepts_writes()
+                || server
+                    .channels
+                    .iter()
+                    .any(|channel| channel.is_receiving(self.now()) && channel.sql_started)
+        };
         let has_succeeded = result == Some(Ok(()));
         if restore::is_replacing_data(group) || group.annotation(RESTORE_OPERATION).is_some() {
             self.record_violation(Invariant::Completion, "the restore has not ended");
@@ -106,8 +127,11 @@ impl WorldState {
             && !self.participants().into_iter().all(|server| self.is_restored(server))
         {
             self.record_violation(Invariant::RestoredData, "a site that is not paused has the old data");
-        } else if must_succeed && !has_succeeded {
-            self.record_violation(Invariant::Progress, format_args!("the restore ended with {result:?}"));
+        } else if must_succeed && !(has_succeeded && self.participants().into_iter().all(is_in_service)) {
+            self.record_violation(
+                Invariant::Progress,
+                format_args!("not every site is restored and in service: {result:?}"),
+            );
         }
     }
 

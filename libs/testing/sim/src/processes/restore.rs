@@ -1,10 +1,10 @@
-//! The worker that runs the production restore procedure, with an archive that always keeps up.
+//! The worker that runs the production restore procedure, with an archive that sometimes fails.
 
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_controllers::restore::{Attempt, Backup, RestoreError, Site, install, release_if_unchanged};
+use bloodraven_controllers::restore::{Attempt, Backup, RestoreError, Site, install, read_claim, release_if_unchanged};
 use bloodraven_failover::restore::record::Refusal;
 use bloodraven_failover::{lineage, restore};
 use bloodraven_gtid::GtidSet;
@@ -37,7 +37,6 @@ const API_RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 const API_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long a rebuild or a request to the bucket takes.
 const WORK_TIME: Duration = Duration::from_millis(500);
-const DONOR_HOST: &str = "donor.example.org";
 
 type Result<T, E = RestoreError> = std::result::Result<T, E>;
 
@@ -85,6 +84,22 @@ impl Worker {
         })
     }
 
+    /// Each attempt's donor has another password, so no clone of an earlier attempt reaches it.
+    fn donor_host(&self) -> String {
+        format!("donor-{}.example.org", self.token.replace('/', "-"))
+    }
+
+    /// Takes some time, and fails as often as a write to the API server does.
+    async fn use_bucket(&self) -> Result<()> {
+        self.world.time.sleep(WORK_TIME).await;
+        let mut state = self.world.state();
+        let per_mille = state.api.failure_per_mille;
+        if state.random.chance(per_mille) {
+            return Err(RestoreError::Other("the bucket does not respond".to_owned()));
+        }
+        Ok(())
+    }
+
     async fn finish(&self) {
         loop {
             let result = match release_if_unchanged(self).await {
@@ -112,6 +127,17 @@ impl Worker {
         state.restore.result = Some(result);
         state.edit(|group| drop(group.annotations.remove(RESTORE_OPERATION)));
         true
+    }
+}
+
+impl Drop for Worker {
+    /// The scratch server ends with its worker.
+    fn drop(&mut self) {
+        self.world
+            .state()
+            .restore
+            .donor
+            .take_if(|donor| donor.address.0 == self.donor_host());
     }
 }
 
@@ -240,12 +266,8 @@ impl Backup<Self> for Worker {
     }
 
     async fn start_donor(&self, marker: &GtidSet, _: &GtidSet, _: bool) -> Result<Box<Server>> {
-        self.world.time.sleep(WORK_TIME).await;
-        let mut donor = Box::new(Server::new(
-            "donor".into(),
-            (DONOR_HOST.to_owned(), 3306),
-            self.marker(),
-        ));
+        self.use_bucket().await?;
+        let mut donor = Box::new(Server::new("donor".into(), (self.donor_host(), 3306), self.marker()));
         donor.contents = self.backup.contents;
         self.reserve_gtids(&mut donor, &self.backup.executed.union(marker))
             .await?;
@@ -265,7 +287,7 @@ impl Backup<Self> for Worker {
     }
 
     async fn archive(&self, _: &Group, present: &GtidSet) -> Result<()> {
-        self.world.time.sleep(WORK_TIME).await;
+        self.use_bucket().await?;
         let mut state = self.world.state();
         if !state.has_mutant(Mutant::RestoreTailNotArchived) {
             state.restore.archived = state.restore.archived.union(present);
@@ -291,7 +313,8 @@ impl Backup<Self> for Worker {
     }
 
     async fn begin_timeline(&self, _: &GtidSet, primary: LineageEntry) -> Result<Vec<LineageEntry>> {
-        self.world.time.sleep(WORK_TIME).await;
+        read_claim(self).await?;
+        self.use_bucket().await?;
         let mut state = self.world.state();
         if let Some((_, first)) = state
             .restore

@@ -69,6 +69,17 @@ impl Script {
                 what: random_fault(&mut random),
             });
         }
+        // Without the write lease, only an administrator replaces a primary, so no server is lost or left out.
+        if seed % 8 == 2 {
+            script.lease_config = None;
+            script.disturbances.retain(|fault| {
+                !matches!(
+                    fault.what,
+                    DisturbanceKind::Server(_, ServerFault::Restarted | ServerFault::Down(_))
+                        | DisturbanceKind::Object(ObjectChange::Paused(_))
+                )
+            });
+        }
         script
     }
 }
