@@ -14,6 +14,7 @@ use bloodraven_types::{SiteName, Timestamp};
 
 use crate::names::format_name_list;
 use crate::status::history;
+use crate::view::primary;
 
 /// If a lock's holder is unknown, administrators are killed only if the lock outlives the other sessions by this long.
 pub const ESCALATION_DELAY: Duration = Duration::from_secs(1);
@@ -163,7 +164,7 @@ impl Obstacle {
 pub fn promotion_to_watch(group: &Group, now: Timestamp) -> Option<FailoverRecord> {
     history::failover_record(group).ok()?.filter(|record| {
         record.last_replica_session.is_some()
-            && group.status.active_site.as_ref() == Some(&record.target)
+            && primary::observed(group) == Some(&record.target)
             && now.since(record.time) < WATCH_RESUME_LIMIT
     })
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::settings::Settings;
 use bloodraven_failover::fitness::{self, Inspection};
+use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings};
@@ -63,7 +64,7 @@ pub(crate) async fn inspect_for_status<P: Ports>(
     site: &SiteSpec,
 ) -> Result<Inspection, DatabaseError> {
     let mut found = inspect_progress(ctx, group, site).await?;
-    if group.status.active_site.as_ref() == Some(&site.name)
+    if primary::observed(group) == Some(&site.name)
         && group.status.sites.iter().any(|status| status.full_copy.is_none())
         && let Some(server) = fitness::status_of(group, &site.name).and_then(|status| status.server_uuid)
         && let Some(settings) = &mut found.settings

@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::view::points_to;
+use bloodraven_failover::view::primary;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{Authority, Ports, RoleLock, ServerAddress};
 use bloodraven_types::fact::PromotionReach;
@@ -108,7 +109,7 @@ fn other_ackers(group: &Group) -> Vec<&SiteSpec> {
         return Vec::new();
     };
     let is_other = |site: &&SiteSpec| {
-        Some(&site.name) != run.source_site.as_ref().or(group.status.active_site.as_ref())
+        Some(&site.name) != run.source_site.as_ref().or(primary::observed(group))
             && site.name != run.target_site
             && durability::is_acker(&group.spec, site)
             && !fitness::is_under_maintenance(&fitness::recorded_problems(group, &site.name))

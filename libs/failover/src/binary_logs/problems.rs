@@ -12,7 +12,7 @@ pub use crate::fitness::code::{
     BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED, TRANSACTIONS_PURGED as PURGED,
 };
 use crate::fitness::{find_problem, has_problem, status_of};
-use crate::view::recorded;
+use crate::view::{primary, recorded};
 
 /// The latest report about each site. A new topology manager has none yet.
 pub type Reports = BTreeMap<SiteName, SiteReport>;
@@ -55,7 +55,7 @@ impl SiteReport {
 
 /// Sets these problems in newly observed `sites`. Where the evidence is missing, the recorded ones stay.
 pub fn apply(group: &Group, reports: &Reports, sites: &mut [SiteStatus]) {
-    let primary = group.status.active_site.as_ref();
+    let primary = primary::observed(group);
     let purged = primary.and_then(|primary| reports.get(primary)?.purged.as_ref());
     for site in sites {
         let name = SiteName::new(&site.name);

@@ -3,6 +3,7 @@
 //! A cache loses its data when it becomes a replica. It is therefore only attached to a master that also has that data
 //! (X-CCH-01): either they share a replication ID, or the master has at least as many keys.
 
+use crate::view::primary;
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
 use bloodraven_types::latest::Group;
@@ -56,7 +57,7 @@ fn has_current_id(view: &View<'_>, seen: &CacheObservation) -> bool {
 /// site, then to the first site in the spec.
 pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
     comparable_replicas(view, master).max_by_key(|(site, seen)| {
-        let is_at_primary = view.group.status.active_site.as_ref() == Some(site);
+        let is_at_primary = primary::observed(view.group) == Some(site);
         (
             has_current_id(view, seen),
             seen.offset,
@@ -174,7 +175,7 @@ pub(super) fn choose_master(view: &View<'_>, replicas: &[(&SiteName, &CacheObser
         // Offsets are comparable only under one replication ID. A cache with an unknown key count is treated as
         // non-empty.
         let offset = seen.offset.filter(|_| of_history);
-        let is_at_primary = group.status.active_site.as_ref() == Some(site);
+        let is_at_primary = primary::observed(group) == Some(site);
         (
             of_history,
             offset,

@@ -11,6 +11,7 @@ use super::holdings::{
 use super::plan::is_empty;
 use super::view::View;
 use crate::ownership::claim::{self, Claim};
+use crate::view::primary;
 
 /// How many keys clients may add to a restarted master before a poll detects the restart. A larger lead over its replica means that
 /// the replica has missed writes.
@@ -92,7 +93,7 @@ fn initial_master(view: &View<'_>) -> MasterState {
             MasterState::Unknown("all masters are empty, but a replica holds data; promote that replica")
         }
         (_, []) => {
-            let active = view.group.status.active_site.as_ref();
+            let active = primary::observed(view.group);
             match masters.iter().find(|(site, _)| Some(*site) == active) {
                 Some((site, seen)) => serving(site, seen, true),
                 None => MasterState::Unknown("several empty caches are masters, and none is at the primary's site"),

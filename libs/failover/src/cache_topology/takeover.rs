@@ -9,6 +9,7 @@ use bloodraven_types::{ConfigDuration, SiteName, StepState, Timestamp};
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheTopology, is_ready_replica};
 use super::view::View;
 use crate::deadlines;
+use crate::view::primary;
 
 /// The minimum delay between attempts. Dragonfly may continue a takeover for 10 s past its timeout (report B64).
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(20);
@@ -33,7 +34,7 @@ pub(super) fn plan_move_to_primary_site(
 ) -> Option<CacheAction> {
     let group = view.group;
     let (leading, is_donor) = (view.report(master)?, view.is_donor(master));
-    let is_primary = |site: &SiteName| group.status.active_site.as_ref() == Some(site);
+    let is_primary = |site: &SiteName| primary::observed(group) == Some(site);
     let ready = view.responding_caches().filter(|(site, seen)| {
         (is_primary(site) || (is_donor && view.is_promotable(site)))
             && is_ready_replica(seen)

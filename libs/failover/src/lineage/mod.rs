@@ -20,7 +20,7 @@ use bloodraven_types::{HolderIdentity, ServerUuid, SiteName};
 
 use crate::fitness;
 use crate::status::history;
-use crate::view::recorded;
+use crate::view::{primary, recorded};
 
 pub use record::{record_promotion, with_observed_primary};
 
@@ -144,7 +144,7 @@ impl<'a> History<'a> {
         let source = run.and_then(|run| Some(HolderIdentity::new(run.source_site.clone()?, run.source_server_uuid?)));
         let holder = run.and_then(|run| run.lease.as_ref()?.holder.clone());
         let holder = holder.filter(|holder| !holder.server_uuid.as_uuid().is_nil());
-        let last = group.status.lineage.first();
+        let last = primary::last_promoted(group);
         let last = last.map(|last| HolderIdentity::new(last.site.clone(), last.server_uuid));
         let mut suspects: Vec<HolderIdentity> = holder.into_iter().chain(source).collect();
         suspects.extend(last.filter(|last| suspects.iter().all(|suspect| suspect.site == last.site)));

@@ -8,6 +8,7 @@ use bloodraven_types::{EmergencyFailover, SiteState};
 use crate::fitness;
 use crate::ownership::claim::{self, Claim};
 use crate::status::history::{self, MAX_WATERMARK_BYTES};
+use crate::view::primary;
 
 /// The newest entry is enough to find divergence. Older ones only locate holes on a site that is far behind, and each
 /// adds to the status writes of a write outage.
@@ -43,7 +44,7 @@ pub fn with_observed_primary(group: &Group) -> Vec<LineageEntry> {
 
 /// The writable site, unless a failover may have replaced it since it was probed.
 fn observed_primary(group: &Group) -> Option<LineageEntry> {
-    let site = group.status.active_site.as_ref()?;
+    let site = primary::observed(group)?;
     let status = fitness::status_of(group, site).filter(|status| status.state == SiteState::Writable)?;
     let emergency = group.status.emergency.as_deref();
     let is_settled = claim::holder(group) == Claim::Free

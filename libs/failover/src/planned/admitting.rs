@@ -19,6 +19,7 @@ use crate::deadlines;
 use crate::ownership::claim;
 use crate::status::history;
 use crate::step::{AdmissionFact, Input, Step, Verdict, Write};
+use crate::view::primary;
 
 /// Only a validated run asks for the claim.
 pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {
@@ -226,7 +227,7 @@ fn handle_grant(group: &Group, run: &PlannedFailover, granted: &Granted, now: Ti
     if let Err(refusal) = check_admissible(group, run, now) {
         return refuse(group, run, refusal, now);
     }
-    if group.status.active_site.as_ref() != Some(&granted.source) {
+    if primary::observed(group) != Some(&granted.source) {
         let detail = format!(
             "the probes found \"{}\" writable, but the status reports a different active site",
             granted.source

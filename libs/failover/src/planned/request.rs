@@ -20,6 +20,7 @@ use crate::ownership::hold::HoldSummary;
 use crate::repair::reclone;
 use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
+use crate::view::primary;
 
 /// Handles the request `value`: starts a run, refuses the request, or removes the annotation. Earlier runs are
 /// finalized first.
@@ -98,7 +99,7 @@ fn evaluate_request(group: &Group, run_id: RunId, request: &PlannedFailoverReque
         return reject_request(target(), format!("planned failover refused: {problem}"));
     }
     let settled = evaluate_settlement(group, None, now);
-    let is_active = group.status.active_site.as_ref() == Some(&request.target) && reservation_wait(group).is_none();
+    let is_active = primary::observed(group) == Some(&request.target) && reservation_wait(group).is_none();
     match (check_request_preconditions(group, request), settled) {
         (Some(Refusal::Reject { reason, detail }), _) => end_not_started(group, run_id, request, reason, &detail, now),
         (_, Settlement::Settled) if is_active => skip_request(request),
@@ -139,7 +140,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
     if let Some((reason, detail)) = reservation_wait(group) {
         return Err(Refusal::Wait { reason, detail });
     }
-    if group.status.active_site.as_ref() == Some(target) {
+    if primary::observed(group) == Some(target) {
         return reject(
             Reason::AlreadyActive,
             format!("site \"{target}\" is already the active site"),
@@ -207,7 +208,7 @@ fn check_role(group: &Group, target: &SiteName) -> Result<(), Refusal> {
 /// Checks the request's compare-and-set condition (X-CAS-01), both on arrival and at the first validation.
 pub(super) fn check_expected_active_site(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
     let expected = request.expect.as_ref()?;
-    let active = group.status.active_site.as_ref();
+    let active = primary::observed(group);
     if active == Some(expected) {
         return None;
     }
@@ -327,7 +328,7 @@ pub fn with_probed_state(mut group: Group, site: &SiteName, state: SiteState) ->
 pub(super) fn describe_unrecovered_source(group: &Group) -> Option<String> {
     let (run, source) = (group.run()?, source_left_fenced(group)?);
     let is_writable = |name: &SiteName| status_of(group, name).is_some_and(|site| site.state == SiteState::Writable);
-    let writable = is_writable(&source) || group.status.active_site.as_ref().is_some_and(is_writable);
+    let writable = is_writable(&source) || primary::observed(group).is_some_and(is_writable);
     (!writable).then(|| {
         format!(
             "planned failover refused: planned failover {} left source \"{source}\" fenced and the fence has not healed \

@@ -7,6 +7,7 @@ use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{Outcome, Phase, SiteName, SiteRole, SiteSpec};
 
+use crate::view::primary;
 use crate::{durability, fitness};
 
 /// The sites to attach to the target, given the replicas that acknowledge the source's commits right now. Empty unless
@@ -49,5 +50,5 @@ pub fn abandoned_target(group: &Group) -> Option<&SiteSpec> {
     let last_failover = group.status.last_failover.as_ref();
     let is_latest = last_failover.is_none_or(|failover| failover.time <= run.start_time);
     let target = group.site(&run.target_site)?;
-    (has_promoted_nothing && is_latest && group.status.active_site.as_ref() != Some(&target.name)).then_some(target)
+    (has_promoted_nothing && is_latest && primary::observed(group) != Some(&target.name)).then_some(target)
 }

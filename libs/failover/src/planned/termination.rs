@@ -35,7 +35,7 @@ pub const TARGET_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether the admission controller has seen that the primary's pod is terminating.
 pub fn is_primary_terminating(group: &Group) -> bool {
-    let primary = group.status.active_site.as_ref();
+    let primary = primary::observed(group);
     primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
 }
 

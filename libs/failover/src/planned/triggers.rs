@@ -164,7 +164,7 @@ pub fn for_schedule(group: &Group, now: Timestamp) -> Option<Trigger> {
 fn can_request(group: &Group) -> bool {
     let primary = primary::published(group);
     primary.is_some()
-        && primary == group.status.active_site.as_ref()
+        && primary == primary::observed(group)
         && group.annotation(PLANNED_FAILOVER).is_none()
         && claim::live_run(group).is_none()
         && !matches!(claim::holder(group), Claim::Held { .. })

@@ -47,6 +47,7 @@ use crate::fitness::{self, code};
 use crate::lineage::tombstones;
 use crate::ownership::claim::{self, Claim};
 use crate::restore;
+use crate::view::primary;
 
 /// The longest GTID set that the record includes, in bytes (report B07).
 const MAX_GTID_SET_BYTES: usize = 16 * 1024;
@@ -240,7 +241,7 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         }),
         None => Err(SurveyError::NotProbed(name.clone())),
     };
-    let active = group.status.active_site.as_ref().filter(|active| *active != site);
+    let active = primary::observed(group).filter(|active| *active != site);
     let active = active.ok_or_else(|| SurveyError::NoOtherPrimary(site.clone()))?;
     let (recipient, primary) = (answer(site)?, answer(active)?);
     if !primary.serves_writes() {

@@ -13,6 +13,7 @@ use bloodraven_types::{RunId, ServerUuid, SiteName, Timestamp};
 
 use super::rejoin::is_automatic;
 use super::tail::replacing_failover;
+use crate::view::primary;
 use crate::{fitness, restore};
 
 /// The point at which the group went on without a former primary.
@@ -72,7 +73,7 @@ pub fn decide_start(group: &Group, site: &SiteName) -> StartDecision {
         return StartDecision::Rewind(fork);
     }
     let live = group.status.emergency.as_deref().filter(|run| run.is_live());
-    let was_primary = group.status.lineage.first().is_some_and(|last| last.site == *site)
+    let was_primary = primary::last_promoted(group).is_some_and(|last| last.site == *site)
         || live.is_some_and(|run| run.source_site.as_ref() == Some(site));
     if !was_primary {
         StartDecision::Unchanged("no failover proves that it has unacknowledged transactions")

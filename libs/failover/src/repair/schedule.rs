@@ -11,6 +11,7 @@ use bloodraven_types::observation::{EventStatus, ScheduledEvent};
 use bloodraven_types::schedule::EventSchedule;
 
 use crate::repair;
+use crate::view::primary;
 
 /// The suffix of an event's entry in `disabled` until the topology manager has tried to enable it. It is stored in the
 /// status and compared, so it must not change.
@@ -18,7 +19,7 @@ const PENDING_SUFFIX: &str = ": is about to be switched on";
 
 /// Returns the primary whose events should be reconciled now, or `None` while another run or component owns the sites.
 pub fn primary_to_reconcile<'a>(group: &'a Group, owner: &str) -> Option<&'a SiteName> {
-    let primary = group.status.active_site.as_ref()?;
+    let primary = primary::observed(group)?;
     repair::check_claim_available(group, owner).ok().map(|()| primary)
 }
 

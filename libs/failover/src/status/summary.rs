@@ -414,7 +414,7 @@ fn format_site_list(sites: &[&SiteName]) -> String {
 fn fence_with_lift_time(group: &Group, now: Timestamp) -> Option<UnattributedFence> {
     let standing = follow_up::unattributed_fence(group);
     let opened = |fence: &UnattributedFence| {
-        let active = group.status.active_site.as_ref()?;
+        let active = primary::observed(group)?;
         let site = fitness::status_of(group, active)?;
         let seen = site.last_seen.filter(|_| site.state == SiteState::Writable)?;
         (seen > fence.time.after(MAX_HOST_CLOCK_SKEW)).then_some(now)

@@ -17,7 +17,7 @@ use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluat
 use crate::ownership::claim;
 use crate::repair::rejoin::is_automatic;
 use crate::repair::tail::{self, Doubt};
-use crate::view::recorded;
+use crate::view::{primary, recorded};
 use crate::{durability, fitness};
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(60);
@@ -196,7 +196,7 @@ pub fn check_evidence(group: &Group, site: &SiteName, survey: &Survey, tables: &
 /// The tables that have ten times as many rows on the site as on a primary that is not known to be a full copy. Such a
 /// primary may have been given the tables without the rows that predate replication.
 fn find_fuller_tables(group: &Group, site: &SiteName, tables: &Inventories) -> Option<Vec<String>> {
-    let primary = group.status.active_site.as_ref();
+    let primary = primary::observed(group);
     let primary = primary.filter(|primary| may_be_only_full_copy(group, site, primary))?;
     let (own, other) = (&tables.get(site)?.row_estimates, &tables.get(primary)?.row_estimates);
     let fuller = own.iter().filter(|(name, rows)| {
@@ -306,7 +306,7 @@ fn check_disposable(group: &Group, site: &SiteName, errant: &GtidSet) -> Result<
         may_be_only_full_copy(group, site, primary)
             && !fitness::status_of(group, primary).is_some_and(|status| status.tables_verified)
     };
-    if group.status.active_site.as_ref().is_some_and(is_uncompared) {
+    if primary::observed(group).is_some_and(is_uncompared) {
         return Err(Obstacle::OnlyFullCopy);
     }
     Ok(())

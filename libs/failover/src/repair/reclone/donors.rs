@@ -12,6 +12,7 @@ use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::durability;
 use crate::fitness::{self, code};
 use crate::lineage::{History, SiteData};
+use crate::view::primary;
 
 pub(super) fn full_copy(group: &Group, site: &SiteName) -> Option<FullCopy> {
     fitness::status_of(group, site)?.full_copy
@@ -29,7 +30,7 @@ pub fn may_donate(group: &Group, replica: &SiteName) -> bool {
     };
     full_copy(group, replica).is_some()
         && fitness::is_fit(group, replica, SiteJob::Donor)
-        && !group.status.active_site.as_ref().is_some_and(hides_changes)
+        && !primary::observed(group).is_some_and(hides_changes)
 }
 
 /// The possible donors, by the strength of the evidence that they are full copies. With equal evidence, replicas come

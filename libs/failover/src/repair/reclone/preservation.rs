@@ -16,6 +16,7 @@ use crate::checks::gtids;
 use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::names::format_name_list;
 use crate::repair::tail;
+use crate::view::primary;
 use crate::{durability, fitness};
 
 const CONVERSION_ADVICE: &str = "convert them on the primary with ALTER TABLE … ENGINE=InnoDB, or drop them";
@@ -103,12 +104,7 @@ pub fn check_tables(
     survey: &Survey,
     tables: &Inventories,
 ) -> Result<Vec<SiteName>, DataLoss> {
-    let Some((primary, wanted)) = group
-        .status
-        .active_site
-        .as_ref()
-        .and_then(|site| tables.get_key_value(site))
-    else {
+    let Some((primary, wanted)) = primary::observed(group).and_then(|site| tables.get_key_value(site)) else {
         return Ok(Vec::new());
     };
     if !wanted.uncloneable.is_empty() {
@@ -187,11 +183,7 @@ pub fn check_clone(tables: &TableInventory) -> Result<(), DataLoss> {
 pub fn check_discarded(group: &Group, reclone: &Reclone, survey: &Survey) -> Result<(), DataLoss> {
     let mut errant = survey.errant.without(GIVEN_UP.as_uuid());
     // An attempt stops replication, after which the primary's commits in progress appear errant.
-    let primary = group
-        .status
-        .active_site
-        .as_ref()
-        .and_then(|site| fitness::status_of(group, site)?.server_uuid);
+    let primary = primary::observed(group).and_then(|site| fitness::status_of(group, site)?.server_uuid);
     if let Some(primary) = primary.filter(|_| has_discarded_data(&survey.errant)) {
         errant = errant.without(primary.as_uuid());
     }
@@ -210,11 +202,7 @@ pub fn check_discarded(group: &Group, reclone: &Reclone, survey: &Survey) -> Res
 
 /// Whether an emergency failover might need transactions that the recipient has acknowledged.
 pub fn needs_second_copy(group: &Group, recipient: &SiteName, survey: &Survey) -> bool {
-    let quorum = group
-        .status
-        .active_site
-        .as_ref()
-        .and_then(|primary| durability::quorum(group, primary));
+    let quorum = primary::observed(group).and_then(|primary| durability::quorum(group, primary));
     quorum.is_some_and(|quorum| quorum.ackers.contains(recipient))
         && survey.errant.is_empty()
         && has_complete_data(group, recipient)
@@ -233,7 +221,7 @@ pub fn check_second_copy(
     let has_copy = |site: &SiteName| {
         let received = observation_of(answers, site).and_then(gtids::executed_or_received);
         site != recipient
-            && group.status.active_site.as_ref() != Some(site)
+            && primary::observed(group) != Some(site)
             && has_complete_data(group, site)
             && received.is_some_and(|received| received.contains(held))
     };

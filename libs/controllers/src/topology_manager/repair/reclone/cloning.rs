@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
+use bloodraven_failover::view::primary;
 use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ReplicationSource, ServerAddress,
 };
@@ -236,7 +237,7 @@ async fn choose_donor<P: Ports>(
         let Some(site) = group.site(name) else { continue };
         let has_all = async {
             // An `init_connect` that writes fails on a replica. Other login errors may concern only this host.
-            if group.status.active_site.as_ref() != Some(name) {
+            if primary::observed(group) != Some(name) {
                 let login = ctx
                     .sessions
                     .try_replication_login(&ServerAddress::client(group, site))

@@ -3,6 +3,7 @@
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Progress};
 use bloodraven_failover::replica::Change;
+use bloodraven_failover::view::primary;
 use bloodraven_ports::{Authority, Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
@@ -92,7 +93,7 @@ pub(super) async fn complete_when_replicating<P: Ports>(
 ) -> Result<RecloneProgress, Blocked> {
     let answers = probe::probe_sites(ctx, group, &[]).await;
     let answer = |site: &SiteName| answers.get(site).and_then(|answer| answer.as_ref().ok());
-    let primary = group.status.active_site.as_ref().and_then(answer);
+    let primary = primary::observed(group).and_then(answer);
     let follows = match (answer(&reclone.site), primary) {
         (Some(site), Some(primary)) => site
             .channels

@@ -29,7 +29,7 @@ pub(super) async fn check_reservation<P: Ports>(
     reservation: &Reservation,
 ) -> Result<(), Blocked> {
     let mut grants = None;
-    if let Some(primary) = group.status.active_site.as_ref().filter(|_| reservation.has_tags()) {
+    if let Some(primary) = primary::observed(group).filter(|_| reservation.has_tags()) {
         let mut session = ctx.sessions.take_verified(&address(group, primary)?).await?;
         grants = session.read_grants().await?;
         ctx.sessions.put(session);
@@ -47,7 +47,7 @@ pub(super) async fn reserve_gtids<P: Ports>(
     let survey = survey_sites(ctx, group, &reclone.site).await;
     let reservation = survey.map(|survey| survey.reservation).unwrap_or_default();
     let is_due = reservation.is_recipient_marked && !reservation.gtids.is_empty();
-    let Some(primary) = group.status.active_site.as_ref().filter(|_| is_due) else {
+    let Some(primary) = primary::observed(group).filter(|_| is_due) else {
         return Ok(false);
     };
     let mut session = ctx.sessions.take_verified(&address(group, primary)?).await?;
