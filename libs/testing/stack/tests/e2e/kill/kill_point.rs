@@ -224,6 +224,8 @@ impl KillPoint {
         let gate = fixture.gate(&fixture.target)?;
         let mut detached = gate.hold_next("RESET REPLICA ALL", HoldPoint::After);
         let asked = self.request_until_statement(fixture, &mut detached).await?;
+        // A sidecar that has released its lease would fence the source again, possibly before the gate probes it.
+        fixture.stack.pause_sidecar(&fixture.source)?;
         // `read_only` stays on, so no application can write.
         let mut root = fixture.stack.lab().mysql(&fixture.source).await?;
         root.query_drop("SET GLOBAL super_read_only = OFF").await?;
@@ -234,6 +236,7 @@ impl KillPoint {
         let mut statement = gate.hold_next(text, stop);
         drop(detached);
         statement.wait_until_reached().await?;
+        fixture.stack.resume_sidecar(&fixture.source)?;
         let hold = Hold {
             statement: Some(statement),
             ..Hold::default()

@@ -29,6 +29,14 @@ async fn the_complete_replica_passes_on_its_data(engine: CacheImplementation) ->
     let stack = start(engine).await?;
     miss_writes(&stack, &["pdx"]).await?;
     wait_for_keys(&stack, "ord", OLD_KEYS + NEW_KEYS).await?;
+    // The link of `ord` was broken for a moment too. Until a poll shows that it has caught up, no replica counts as complete.
+    let is_only_pdx_behind = |group: &Group| {
+        let sites = group.status.dragonfly.iter().flat_map(|status| &status.sites);
+        sites.filter(|site| site.behind).map(|site| &site.name).eq(["pdx"])
+    };
+    stack
+        .wait_until("only pdx being behind", WAIT_TIMEOUT, is_only_pdx_behind)
+        .await?;
     stop_master(&stack).await?;
     let has_moved = async || {
         Ok(stack

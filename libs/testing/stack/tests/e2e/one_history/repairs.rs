@@ -231,7 +231,10 @@ async fn a_forced_write_does_not_reach_the_third_site() -> TestResult {
     compared.wait_until_reached().await?;
     let forced = "SET GLOBAL rpl_semi_sync_source_enabled = OFF; SET GLOBAL super_read_only = OFF; \
                   INSERT INTO app.orders () VALUES (); SET GLOBAL super_read_only = ON";
+    // The sidecar could fence the server between these statements.
+    stack.pause_sidecar(IAD)?;
     former.query_drop(forced).await?;
+    stack.resume_sidecar(IAD)?;
     assert_eq!(count_rows(&stack, IAD).await?, 1);
     let is_clean = async || Ok(count_rows(&stack, ORD).await? == 0);
     assert_holds_for("ord lacks the row", Duration::from_millis(500), is_clean).await?;
