@@ -2716,8 +2716,14 @@ spec:
                   The acknowledgers that a planned failover last chose to attach to its target
                   before the fence.
                 properties:
+                  earlierTargets:
+                    description: The targets of the runs right before it, which promoted nothing.
+                    items:
+                      description: The name of a site, from `spec.sites[].name`.
+                      type: string
+                    type: array
                   runID:
-                    description: The run.
+                    description: The latest of these runs.
                     format: uuid
                     type: string
                   sites:

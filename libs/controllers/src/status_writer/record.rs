@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::{Effect, Write, commands, emergency};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;
@@ -87,7 +88,12 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
     /// committed; the object must then be read again, unless settling has already cached it.
     pub(super) async fn commit(&mut self, group: &Group, write: &Write) -> Result<Option<Group>, InputResult> {
         let written = match write {
-            Write::Status(status) => self.store.write_status(group, status).await,
+            Write::Status(status) => {
+                let with_spares = spare_ackers::hand_over(group, status);
+                self.store
+                    .write_status(with_spares.as_ref().unwrap_or(group), status)
+                    .await
+            }
             Write::Annotations(changes) => self.store.write_annotations(group, changes).await,
         };
         let error = match written {

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, SiteName, SiteRole, SiteSpec};
+use bloodraven_types::group::GroupStatus;
+use bloodraven_types::latest::{Group, SpareAckers};
+use bloodraven_types::{Outcome, Phase, PlannedFailover, SiteName, SiteRole, SiteSpec};
 
 use crate::view::primary;
 use crate::{durability, fitness};
@@ -40,15 +41,43 @@ pub fn may_have_spares(group: &Group, target: &SiteName) -> bool {
     !choose(group, target, &all).is_empty()
 }
 
-/// The target of the latest run, if that run has promoted nothing and no failover has followed it. A spare may still
-/// replicate from that site.
-pub fn abandoned_target(group: &Group) -> Option<&SiteSpec> {
+/// The targets of the latest runs, if those have promoted nothing and no failover has followed them. A spare may still
+/// replicate from these sites.
+pub fn abandoned_targets(group: &Group) -> impl Iterator<Item = &SiteSpec> {
+    let earlier = recorded(group).into_iter().flat_map(|spares| &spares.earlier_targets);
+    let latest = run_without_promotion(group).map(|run| &run.target_site);
+    earlier
+        .chain(latest)
+        .filter(|target| primary::observed(group) != Some(target))
+        .filter_map(|target| group.site(target))
+}
+
+/// The spares of the runs that [`abandoned_targets`] covers.
+pub(crate) fn recorded(group: &Group) -> Option<&SpareAckers> {
+    let run = run_without_promotion(group)?;
+    let spares = group.added_status.spare_ackers.as_ref();
+    spares.filter(|spares| spares.run_id == run.run_id)
+}
+
+/// The group to write `next` with, if that status begins a run that inherits spares. The new run replaces the only proof that
+/// the previous one promoted nothing, possibly before its spares have returned.
+pub fn hand_over(group: &Group, next: &GroupStatus) -> Option<Group> {
+    let run = next.planned_failover.as_ref()?.run_id;
+    let mut spares = recorded(group).filter(|spares| spares.run_id != run)?.clone();
+    let targets: BTreeSet<SiteName> = abandoned_targets(group).map(|site| site.name.clone()).collect();
+    (spares.run_id, spares.earlier_targets) = (run, Vec::from_iter(targets));
+    let mut group = group.clone();
+    group.added_status.spare_ackers = Some(spares);
+    Some(group)
+}
+
+/// The latest run, if it has promoted nothing and no failover has followed it.
+fn run_without_promotion(group: &Group) -> Option<&PlannedFailover> {
     let run = group.run()?;
     let has_promoted_nothing = run.result.as_ref().map_or(run.phase == Phase::Admitting, |result| {
         matches!(result.outcome, Outcome::NotStarted | Outcome::RolledBack)
     });
     let last_failover = group.status.last_failover.as_ref();
     let is_latest = last_failover.is_none_or(|failover| failover.time <= run.start_time);
-    let target = group.site(&run.target_site)?;
-    (has_promoted_nothing && is_latest && primary::observed(group) != Some(&target.name)).then_some(target)
+    (has_promoted_nothing && is_latest).then_some(run)
 }

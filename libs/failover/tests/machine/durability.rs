@@ -3,7 +3,8 @@
 
 use bloodraven_failover::durability::{CONFIRMED_BY_SHUTDOWN, ackers_to_stop, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target, waits_for_shutdown};
-use bloodraven_failover::planned::spare_ackers::abandoned_target;
+use bloodraven_failover::planned::spare_ackers::{abandoned_targets, hand_over};
+use bloodraven_failover::replica::RecordChange;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
@@ -404,7 +405,7 @@ fn empty_ackers_count_only_after_an_empty_primary() {
 /// A diverged spare may leave the target of a run only if that run and no later failover can have made the target writable.
 #[test]
 fn a_target_is_abandoned_only_if_it_was_never_promoted() {
-    let target = |world: &World| abandoned_target(&world.group).map(|site| site.name.clone());
+    let target = |world: &World| abandoned_targets(&world.group).next().map(|site| site.name.clone());
     assert_eq!(target(&World::orders()), None);
     assert_eq!(target(&World::at_phase(Phase::Admitting)), Some(site(PDX)));
     assert_eq!(target(&World::at_phase(Phase::Promoting)), None);
@@ -415,4 +416,25 @@ fn a_target_is_abandoned_only_if_it_was_never_promoted() {
     assert_eq!(target(&world), Some(site(PDX)));
     groups::record_failover(&mut world.group, IAD, 3_600);
     assert_eq!(target(&world), None);
+}
+
+/// A new run inherits the previous run's spares and target only if that target cannot have been made writable.
+#[test]
+fn a_new_run_inherits_only_abandoned_spares() {
+    let inherited = |world: &World| {
+        let group = RecordChange::Spares(world.run().run_id, vec![site(FRA)]).apply(&world.group);
+        let mut next = World::at_phase(Phase::Admitting).group.status.clone();
+        let run = next.planned_failover.as_mut().unwrap();
+        (run.run_id, run.target_site) = (bloodraven_types::RunId::UNKNOWN, site(IAD));
+        let mut group = hand_over(&group, &next).unwrap_or(group);
+        group.status = next;
+        abandoned_targets(&group).any(|target| target.name == site(PDX))
+    };
+    assert!(!inherited(&World::at_phase(Phase::Promoting)));
+    assert!(!inherited(&World::at_phase(Phase::Succeeded)));
+    let mut world = World::at_phase(Phase::RollingBack);
+    world.deliver(facts::unfenced());
+    assert!(inherited(&world));
+    groups::record_failover(&mut world.group, IAD, 3_600);
+    assert!(!inherited(&world));
 }

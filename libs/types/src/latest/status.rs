@@ -25,17 +25,20 @@ pub struct StatusAdditions {
     pub spare_ackers: Option<SpareAckers>,
 }
 
-/// The sites that one planned failover may have attached to its target. If the run promotes nothing, they return to the
+/// The sites that planned failovers may have attached to their targets. If the runs promote nothing, they return to the
 /// primary even if a write that was forced on the target has reached them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SpareAckers {
-    /// The run.
+    /// The latest of these runs.
     #[serde(rename = "runID")]
     pub run_id: crate::RunId,
     /// The sites.
     #[serde(default)]
     pub sites: Vec<crate::SiteName>,
+    /// The targets of the runs right before it, which promoted nothing.
+    #[serde(rename = "earlierTargets", default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_targets: Vec<crate::SiteName>,
 }
 
 impl SpareAckers {
@@ -44,6 +47,7 @@ impl SpareAckers {
         Self {
             run_id,
             sites: Vec::new(),
+            earlier_targets: Vec::new(),
         }
     }
 }

@@ -268,7 +268,7 @@ fn is_left_by_controller(desired: &Desired<'_>, evidence: &Evidence, channel: &C
     } else if points_to(channel, desired.source) {
         Ok(!evidence.is_connecting()? && !channel.io_running)
     } else {
-        Ok(spare_ackers::abandoned_target(desired.group).is_some_and(|target| points_to(channel, target)))
+        Ok(spare_ackers::abandoned_targets(desired.group).any(|target| points_to(channel, target)))
     }
 }
 

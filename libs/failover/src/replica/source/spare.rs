@@ -85,15 +85,14 @@ impl Plan for Spare {
 /// Only a recorded spare counts. A replica that has the last copy of a former primary's writes looks the same.
 pub(super) fn is_stranded_spare(desired: &Desired<'_>, replica: &ServerView, divergent: &GtidSet) -> bool {
     let group = desired.group;
-    let Some((target, channel)) = spare_ackers::abandoned_target(group).zip(replica.only_channel()) else {
+    let Some((spares, channel)) = spare_ackers::recorded(group).zip(replica.only_channel()) else {
         return false;
     };
-    let recorded = group.run().zip(group.added_status.spare_ackers.as_ref());
-    points_to(channel, target)
+    spare_ackers::abandoned_targets(group).any(|target| points_to(channel, target))
         && channel.sql_running
         && channel
             .source_uuid
             .is_some_and(|source| divergent.without(source.as_uuid()).is_empty())
         && replica.executed.contains(divergent)
-        && recorded.is_some_and(|(run, spares)| spares.run_id == run.run_id && spares.sites.contains(desired.name()))
+        && spares.sites.contains(desired.name())
 }

@@ -5,8 +5,8 @@ use bloodraven_types::Outcome;
 
 use crate::fleet::fixture::*;
 use crate::support::{
-    outcome_and_reason, replica_source, request_and_hold_before_fence, set_delay, wait_for_run, wait_for_write,
-    wait_until_active,
+    outcome_and_reason, replica_source, request_and_hold_before_fence, set_delay, wait_for_request_removal,
+    wait_for_run, wait_for_write, wait_until_active,
 };
 
 async fn start_with_ledger(hint: &str) -> TestResult<(Stack, RunningLedger)> {
@@ -100,11 +100,12 @@ async fn the_spare_returns_under_a_claim() -> TestResult {
 }
 
 /// A spare that has executed a write which root forced on the target returns to the source, whose commits then survive the
-/// loss of the target.
+/// loss of the target, even if the topology manager restarts and another run begins first.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_spare_returns_after_a_write_was_forced_on_the_target() -> TestResult {
     let stack = start(options("spare-forced").with_gates()).await?;
     let (asked, fence) = hold_with_moved_spare(&stack).await?;
+    stack.kill(Component::TopologyManager).await?;
     let write = "SET GLOBAL super_read_only = OFF; INSERT IGNORE INTO app.orders (id) VALUES (1000); \
          SET GLOBAL super_read_only = ON";
     execute_with_retries(&stack, PDX, &[write]).await?;
@@ -117,6 +118,12 @@ async fn the_spare_returns_after_a_write_was_forced_on_the_target() -> TestResul
         "{ended:#?}"
     );
     stack.lab().kill(&mysqld(PDX)).await?;
+    wait_for_request_removal(&stack).await?;
+    let again = stack.request_failover(PDX).await?;
+    stack
+        .wait_until("the second run", WAIT_TIMEOUT, |group| again.run(group).is_some())
+        .await?;
+    stack.start(Component::TopologyManager).await?;
     wait_for_commit(&stack, IAD).await?;
     assert!(follows(&stack, ORD, IAD).await?);
     wait_for_site(&stack, ORD, "diverged", |status| {
