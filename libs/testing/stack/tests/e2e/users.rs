@@ -86,8 +86,6 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_and_failback_with_a_password_rotation() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("own-users").with_nats_cluster().with_own_users()).await?;
-    // Enabling semi-sync restarts the receivers, and a dry run does not wait for them.
-    stack.wait_until_settled().await?;
     let dry_run = format!("{DRY_RUN}=pdx:id=one");
     stack
         .kubectl(["annotate", "mysqlfailovergroup", "orders", &dry_run])
