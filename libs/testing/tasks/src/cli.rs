@@ -191,6 +191,9 @@ pub struct ClusterTest {
     /// Test backups, and the restore after the namespace is deleted, instead.
     #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "kubeconfig"])]
     pub restore: bool,
+    /// Measure the write outages of three planned failovers and three crashes instead.
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore"])]
+    pub outages: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,

@@ -30,6 +30,9 @@ const WITH_ROLLOUT: [&str; 3] = [
     "mysql.resources.limits.memory=1536Mi",
 ];
 const SEMI_SYNC: &str = "spec.durability=SemiSync";
+const AUTOMATIC_REJOIN: &str = "spec.replication.rejoin=Automatic";
+/// The kubelet waits longer after each crash before it restarts a container.
+const OUTAGE_SAMPLES: usize = 3;
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);
@@ -69,6 +72,7 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
     match &options.upgrade_from {
         None if options.rejoin => steps.test_rejoin(),
         None if options.restore => steps.test_restore(),
+        None if options.outages => steps.measure_outages(),
         None => steps.test_guides(),
         Some(checkout) => steps.test_upgraded_group(&steps.test_upgrade(checkout)?),
     }
@@ -247,6 +251,35 @@ impl<'a> Steps<'a> {
         self.back_up_and_restore(&Writer::start(self.client, GROUP)?)
     }
 
+    /// Measures a healthy group with the recommended settings.
+    fn measure_outages(&self) -> anyhow::Result<()> {
+        self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
+        let values = [SEMI_SYNC, AUTOMATIC_REJOIN, NO_COOLDOWN];
+        self.report(
+            "the group is Ready",
+            self.install_group(self.images.mysql.as_ref(), &values),
+        )?;
+        let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
+        let settle = || {
+            group.wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
+            let sites = group.field("{.spec.sites[*].name}")?.split_whitespace().count();
+            group.wait_for("{.status.sites[*].replicating}", |found| {
+                found.matches("true").count() + 1 == sites
+            })
+        };
+        for _ in 0..OUTAGE_SAMPLES {
+            settle()?;
+            self.measure(&writer, "a planned failover moved the primary", || {
+                capture_stdout(&mut self.client.plugin(&["promote", GROUP, "--wait"])).map(drop)
+            })?;
+        }
+        for _ in 0..OUTAGE_SAMPLES {
+            settle()?;
+            self.measure(&writer, "a killed primary was replaced", || group.kill_primary())?;
+        }
+        self.finish(&writer)
+    }
+
     /// Tests that a group restores its own redundancy.
     fn test_rejoin(&self) -> anyhow::Result<()> {
         self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
@@ -297,7 +330,7 @@ impl<'a> Steps<'a> {
             .collect();
         self.install_group(
             self.images.mysql.as_ref(),
-            &[SEMI_SYNC, "spec.replication.rejoin=Automatic", &sites.join(",")],
+            &[SEMI_SYNC, AUTOMATIC_REJOIN, &sites.join(",")],
         )
     }
 
