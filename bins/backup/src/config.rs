@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use bloodraven_bucket::{Bucket, BucketOptions, Key};
-use bloodraven_service::config::{CommonConfig, Config, Problems};
+use bloodraven_service::CommonArgs;
+use bloodraven_service::config::{CommonConfig, Config, Problems, Sources, load};
 use serde::{Deserialize, Serialize};
 
 /// The configuration of the archiver and its workers.
@@ -76,6 +77,14 @@ impl Default for BackupSection {
 }
 
 impl BackupSection {
+    /// The settings of a command that needs no group.
+    pub(crate) fn load(common: &CommonArgs) -> Result<Self> {
+        let mut sources = Sources::from_process();
+        common.add_to(&mut sources);
+        let loaded = load::<ExtractConfig>(&sources).map_err(|errors| anyhow!("{errors}"))?;
+        Ok(loaded.config.0.backup)
+    }
+
     fn require_bucket(&self, problems: &mut Problems) {
         problems.require("backup.url", !self.url.is_empty());
         problems.require("backup.key-file", self.key_file.is_some());
@@ -124,10 +133,10 @@ impl Config for BackupConfig {
     }
 }
 
-/// The same keys for `extract`, which needs no group.
+/// The same keys for `extract` and `list`, which need no group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct ExtractConfig(pub(crate) BackupConfig);
+struct ExtractConfig(BackupConfig);
 
 impl Config for ExtractConfig {
     fn common(&self) -> &CommonConfig {

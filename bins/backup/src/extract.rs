@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bloodraven_service::CommonArgs;
-use bloodraven_service::config::{Sources, load};
 use bloodraven_types::backup::RestoreRequest;
 
-use crate::config::{BackupSection, ExtractConfig};
+use crate::config::BackupSection;
+use crate::outage;
 use crate::progress::{Progress, Snapshot};
 use crate::restore::{self, planning, rebuild};
 use crate::scratch::{FILE_SETTINGS, disk};
@@ -32,13 +32,7 @@ pub(crate) struct ExtractArguments {
 }
 
 pub(crate) fn run(common: &CommonArgs, arguments: ExtractArguments) -> Result<()> {
-    let mut sources = Sources::from_process();
-    common.add_to(&mut sources);
-    let config = load::<ExtractConfig>(&sources)
-        .map_err(|errors| anyhow!("{errors}"))?
-        .config
-        .0
-        .backup;
+    let config = BackupSection::load(common)?;
     let target: PathBuf = std::path::absolute(&arguments.directory)?.components().collect();
     ensure!(!target.exists(), "{} exists; name a new directory", target.display());
     let mut request = RestoreRequest::default();
@@ -71,6 +65,9 @@ async fn extract(
 ) -> Result<()> {
     let bucket = config.open_bucket(&config.url)?;
     progress.begin("Planning", "reading the journal");
+    // A wrong address is reported at once.
+    bucket.head().await?;
+    let bucket = outage::tolerate(&bucket, progress);
     let planned = planning::plan(&bucket, request, None, progress).await?;
     let copy = rebuild::rebuild(config, &bucket, &planned.plan, work, progress)
         .await?
@@ -90,6 +87,8 @@ async fn extract(
         )
         .join(" ")
     );
+    // Otherwise the dump sets gtid_purged and disables the binary log, so it fails or reaches no replica.
+    eprintln!("to dump a table from it: mysqldump --no-defaults --set-gtid-purged=OFF SCHEMA TABLE");
     println!("{}", planned.plan.expected);
     Ok(())
 }

@@ -14,7 +14,9 @@ mod config;
 mod dispatch;
 mod extract;
 mod job;
+mod list;
 mod metric;
+mod outage;
 mod progress;
 mod report;
 mod restore;
@@ -55,6 +57,8 @@ struct Arguments {
 enum Command {
     /// Print a new encryption key
     Keygen,
+    /// List the timelines and base backups, without Kubernetes or a group
+    List,
     /// Restore into a directory, without Kubernetes or a group
     Extract(extract::ExtractArguments),
     /// Run one accepted operation, as a Job does
@@ -83,6 +87,7 @@ fn main() -> ExitCode {
         Some(Command::Work { kind, fingerprint }) => {
             return service.run(move |context| work(context, kind, fingerprint));
         }
+        Some(Command::List) => list::run(&common),
         Some(Command::Extract(arguments)) => extract::run(&common, arguments),
         Some(Command::Keygen) => {
             write!(std::io::stdout(), "{}", Key::generate().expose_secret()).context("cannot print the key")

@@ -1,13 +1,13 @@
-//! Publishes the restorable window, and starts a base backup when that window does not reach the present.
+//! Publishes the restorable window, and starts a base backup when one is due.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use bloodraven_archive::{Entry, Outline, running_operation};
+use bloodraven_archive::{Entry, Outline, Window, due_backup};
 use bloodraven_bucket::Catalog;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::Timestamp;
-use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind, OperationPhase};
+use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind};
 use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -21,8 +21,6 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(25);
 const CATALOG_INTERVAL: Duration = Duration::from_secs(600);
 /// A failover interrupts the archiver for less than this.
 const TOLERATED_LAG: Duration = Duration::from_secs(20);
-/// A clone loads its donor, so a failed backup is not repeated at once.
-const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(900);
 const MAX_PROBLEMS: usize = 5;
 
 /// The catalog changes only with the section and with the end of an operation.
@@ -143,9 +141,7 @@ fn describe_contents(Contents { catalog, outline, .. }: &Contents, archive: &mut
     let whole = |time| Timestamp::new(time).whole_seconds();
     let window = outline.window(&catalog.backups);
     archive.timeline = Some(outline.head().section.timeline.number);
-    // The status has whole seconds, and both ends must be restorable as it shows them.
-    let ends = window.map(|window| (whole(window.from).after(Duration::from_secs(1)), whole(window.to)));
-    (archive.restorable_from, archive.restorable_to) = ends.filter(|(from, to)| from <= to).unzip();
+    (archive.restorable_from, archive.restorable_to) = window.and_then(Window::whole_seconds).unzip();
     archive.last_backup_time = catalog.backups.iter().map(|backup| whole(backup.time)).max();
     archive.last_verification_time = catalog
         .verifications
@@ -178,10 +174,15 @@ async fn write_status(
     };
     let now = clients.clock.now().whole_seconds();
     let contents = contents.borrow().clone().filter(|_| states.borrow().problem.is_none());
-    let is_due = |group: &Group| {
-        contents
-            .as_ref()
-            .is_some_and(|contents| is_backup_due(group, contents, now))
+    let due = |group: &Group| {
+        let Contents {
+            catalog,
+            outline,
+            version,
+            ..
+        } = contents.as_ref()?;
+        due_backup(group, outline, &catalog.backups, now)
+            .filter(|_| *version == CatalogVersion::of(outline.head(), group))
     };
     let mut written = group
         .status
@@ -196,51 +197,17 @@ async fn write_status(
     // These advance all the time, and do not justify a write of their own.
     (written.restorable_to, written.complete_time) = (archive.restorable_to, archive.complete_time);
     written.gtid_set.clone_from(&archive.gtid_set);
-    if is_recent && written == archive && !is_due(&group) {
+    if is_recent && written == archive && due(&group).is_none() {
         return Ok(());
     }
     archive.update_time = Some(now);
     let change = |group: &Group, status: &mut bloodraven_types::GroupStatus| {
         let backup = status.backup.get_or_insert_default();
         backup.archive = archive.clone();
-        if is_due(group) {
-            backup.record(Operation::new(
-                OperationKind::Backup,
-                format!("automatic-{}", now.to_compact_string()),
-                now,
-            ));
+        if let Some(operation) = due(group) {
+            backup.record(operation);
         }
         Ok(())
     };
     clients.update_status(change).await.map(drop)
-}
-
-fn is_backup_due(
-    group: &Group,
-    Contents {
-        catalog,
-        outline,
-        version,
-        ..
-    }: &Contents,
-    now: Timestamp,
-) -> bool {
-    let timeline = &outline.head().section.timeline;
-    let failure = |kind| {
-        Operation::latest(group, kind)
-            .filter(|last| last.phase == OperationPhase::Failed)?
-            .completion_time
-    };
-    // A new backup makes the latest state independent of whatever the verification could not use.
-    let is_unverifiable = failure(OperationKind::Verification)
-        .is_some_and(|time| catalog.backups.iter().all(|backup| backup.time < time.inner()));
-    (is_unverifiable || outline.needs_backup(&catalog.backups))
-        && timeline.owner == group.into()
-        && *version == CatalogVersion::of(outline.head(), group)
-        && group.status.active_site.is_some()
-        && [OperationKind::Backup, OperationKind::Restore]
-            .iter()
-            .all(|kind| running_operation(group, *kind).is_none())
-        && failure(OperationKind::Backup)
-            .is_none_or(|time| now.since(time) > BACKUP_RETRY_DELAY || time.inner() < timeline.start_time)
 }

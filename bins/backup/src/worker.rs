@@ -16,7 +16,7 @@ use crate::clients::Clients;
 use crate::progress::Progress;
 use crate::scratch::disk;
 use crate::task::{Task, find_running};
-use crate::{base_backup, restore};
+use crate::{base_backup, outage, restore};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const STALL_HOURS: u64 = 12;
 const MAX_MESSAGE_CHARS: usize = 2000;
 
 /// An error means that no result was recorded.
-pub(crate) async fn run(clients: Clients, kind: OperationKind, fingerprint: String) -> Result<()> {
+pub(crate) async fn run(mut clients: Clients, kind: OperationKind, fingerprint: String) -> Result<()> {
     let directory = std::path::absolute(clients.config.backup.work_dir.join(kind.label()))?;
     let lock = std::fs::File::create(directory.with_extension("lock")).context("cannot write to backup.work-dir")?;
     lock.try_lock().context("another process uses backup.work-dir")?;
@@ -43,12 +43,14 @@ pub(crate) async fn run(clients: Clients, kind: OperationKind, fingerprint: Stri
         return Ok(());
     };
     tracing::info!(%kind, id = operation.id, attempt = operation.attempts, "began an operation");
+    let progress = Progress::default();
+    clients.bucket = outage::tolerate(&clients.bucket, &progress);
     let task = Task {
         clients,
         operation: operation.clone(),
         uuid: operation_uuid(&group, operation),
         directory,
-        progress: Progress::default(),
+        progress,
     };
     tokio::select! {
         result = finish(&task) => result?,

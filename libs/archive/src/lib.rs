@@ -10,6 +10,7 @@
 //! The journal is a sequence of entries that are never changed. A server reuses the GTIDs of discarded transactions, so
 //! a GTID identifies a transaction only together with its section.
 
+mod automatic;
 mod format;
 mod journal;
 mod outline;
@@ -17,6 +18,7 @@ mod plan;
 mod requests;
 mod retention;
 
+pub use automatic::due_backup;
 pub use format::{
     Blob, Cause, Commit, Entry, FORMAT_VERSION, Manifest, Notable, Owner, Promotion, Section, Segment, Timeline,
     Verification,
@@ -27,4 +29,4 @@ pub use plan::{Plan, PlanError, Planner, Point, Replay};
 pub use requests::{
     RequestStep, can_cancel, check_url, must_finish, next_request_step, operation_uuid, running_operation,
 };
-pub use retention::expired_backups;
+pub use retention::{expired_backups, spare_backups_in_use};

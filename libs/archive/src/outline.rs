@@ -1,5 +1,7 @@
 //! The sections that lead to one entry, and which of their transactions and backups have survived.
 
+use std::time::Duration;
+
 use bloodraven_gtid::GtidSet;
 use jiff::Timestamp;
 
@@ -32,6 +34,15 @@ pub struct Window {
     pub to: Timestamp,
     /// False if the period ends at a gap.
     pub is_open: bool,
+}
+
+impl Window {
+    /// The first and the last whole second that can be restored.
+    pub fn whole_seconds(self) -> Option<(bloodraven_types::Timestamp, bloodraven_types::Timestamp)> {
+        let whole = |time| bloodraven_types::Timestamp::new(time).whole_seconds();
+        let (from, to) = (whole(self.from).after(Duration::from_secs(1)), whole(self.to));
+        (from <= to).then_some((from, to))
+    }
 }
 
 impl Span {

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use crate::plan::Point;
 
 const MAX_ID_LENGTH: usize = 64;
+pub(crate) const CANCELLED: &str = "the operation was cancelled";
 
 /// The next write. The status comes first, so that an interruption loses no request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +120,6 @@ fn cancel(group: &Group, now: Timestamp) -> Option<RequestStep> {
     else {
         return Some(RequestStep::Remove(annotation::CANCEL_BACKUP_OPERATION));
     };
-    operation.end(Err("the operation was cancelled".to_owned()), now);
+    operation.end(Err(CANCELLED.to_owned()), now);
     Some(RequestStep::Record(Box::new(operation)))
 }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_types::backup::OperationKind;
+use bloodraven_types::latest::Group;
 use jiff::Timestamp;
 
 use crate::format::{Manifest, Verification};
 use crate::outline::Outline;
+use crate::requests::running_operation;
 
 /// The backups that no restore to `cutoff` or later needs. The last verified backup is never among them.
 pub fn expired_backups<'a>(
@@ -28,4 +31,19 @@ pub fn expired_backups<'a>(
         .iter()
         .filter(|backup| is_old(backup) && !kept.contains(backup))
         .collect()
+}
+
+/// Removes from `expired` the backup that a running verification has begun with.
+///
+/// # Errors
+/// With the kind of a running operation that may need any of them. A restore can be replaced by one to another point.
+pub fn spare_backups_in_use(group: &Group, expired: &mut Vec<&Manifest>) -> Result<(), OperationKind> {
+    if let Some(restore) = running_operation(group, OperationKind::Restore) {
+        return Err(restore.kind);
+    }
+    if let Some(verification) = running_operation(group, OperationKind::Verification) {
+        let plan = verification.plan.as_ref().ok_or(verification.kind)?;
+        expired.retain(|backup| backup.id != plan.backup);
+    }
+    Ok(())
 }

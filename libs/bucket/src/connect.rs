@@ -37,10 +37,24 @@ pub struct BucketOptions {
 }
 
 impl BucketOptions {
+    pub(crate) fn scheme(&self) -> String {
+        let scheme = self.url.split_once("://").map_or("file", |(scheme, _)| scheme);
+        scheme.to_ascii_lowercase()
+    }
+
+    /// Not the default, because some S3 servers reject the header.
+    pub(crate) fn with_checksums(&self) -> Self {
+        let mut options = self.clone();
+        options
+            .environment
+            .insert("AWS_CHECKSUM_ALGORITHM".to_owned(), "sha256".into());
+        options
+    }
+
     pub(crate) fn connect(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
-        let (scheme, rest) = self.url.split_once("://").unwrap_or(("file", &self.url));
+        let rest = self.url.split_once("://").map_or(self.url.as_str(), |(_, rest)| rest);
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let store = match (scheme.to_ascii_lowercase().as_str(), bucket.is_empty()) {
+        let store = match (self.scheme().as_str(), bucket.is_empty()) {
             ("file", true) if !rest.is_empty() => return open_directory(Path::new(rest)),
             ("s3", false) => self.connect_to_s3(bucket)?,
             ("gs", false) => self.connect_to_google(bucket)?,

@@ -6,7 +6,15 @@ pub enum BucketError {
     /// The settings, the key or the bucket cannot be used.
     #[error("{0}")]
     Unusable(String),
-    /// A request failed.
+    /// The store is unreachable, overloaded or failing.
+    #[error("cannot access {object}: {detail}; check the bucket's address, and that its server is available")]
+    Unavailable {
+        /// The object's URL.
+        object: String,
+        /// The client's message.
+        detail: String,
+    },
+    /// A request was refused.
     #[error("cannot access {object}: {detail}; check the bucket's address, credentials and free space")]
     Access {
         /// The object's URL.
@@ -31,4 +39,11 @@ pub enum BucketError {
     /// The caller's files cannot be read or written.
     #[error(transparent)]
     Local(#[from] std::io::Error),
+}
+
+impl BucketError {
+    /// Whether the problem is that of one object, so that others may still be readable.
+    pub const fn is_unreadable_object(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::WrongKey(_))
+    }
 }

@@ -10,7 +10,6 @@ use object_store::PutMode;
 use crate::error::BucketError;
 use crate::objects::{Bucket, CONCURRENT_DOCUMENTS, DOCUMENT_SUFFIX};
 
-const HEAD: &str = "head.json.zst.age";
 const JOURNAL: &str = "journal";
 const SEGMENTS: &str = "binlog";
 const NUMBER_DIGITS: usize = 12;
@@ -22,8 +21,8 @@ impl Bucket {
     /// If the archive has another format or key, or the entry cannot be read.
     pub async fn head(&self) -> Result<Option<Entry>, BucketError> {
         self.check_format().await?;
-        let copy = match self.read_document::<Entry>(HEAD).await {
-            Err(error @ (BucketError::Damaged { .. } | BucketError::WrongKey(_))) => Err(error),
+        let copy = match self.read_head().await {
+            Err(error) if error.is_unreadable_object() => Err(error),
             copy => Ok(copy?),
         };
         // A writer may have stopped between an entry and its copy.
@@ -38,7 +37,7 @@ impl Bucket {
         }
         let copy = copy?;
         // A new journal would reuse the entry numbers in the manifests, and be replayed on unrelated backups.
-        if copy.is_none() && !self.backup_ids().await?.is_empty() {
+        if copy.is_none() && !self.list_manifests().await?.is_empty() {
             return Err(BucketError::Unusable(format!(
                 "{} has base backups but no journal; put {JOURNAL}/ back, or set backup.url to a new prefix",
                 self.url()
@@ -75,10 +74,10 @@ impl Bucket {
     pub async fn append(&self, entry: &Entry) -> Result<(), BucketError> {
         self.write_document(&entry_name(entry.number), entry, PutMode::Create)
             .await?;
-        self.write_document(HEAD, entry, PutMode::Overwrite).await
+        self.write_head(entry).await
     }
 
-    /// Records a later `complete_to` for the latest entry, so that an idle group adds no objects.
+    /// Records a later `complete_to` for the latest entry, so that an idle group adds no entries.
     ///
     /// # Errors
     /// [`BucketError::Conflict`] if it is no longer the latest.
@@ -87,7 +86,7 @@ impl Bucket {
         if self.get(&next).await?.is_some() {
             return Err(BucketError::Conflict(self.url_of(&next)));
         }
-        self.write_document(HEAD, head, PutMode::Overwrite).await
+        self.write_head(head).await
     }
 
     /// Stores the segment of a future entry. `id` must be unique, since another writer may get that entry.
@@ -107,8 +106,9 @@ impl Bucket {
 
     pub(crate) async fn delete_entries_before(&self, first_kept: u64) -> Result<(), BucketError> {
         let is_earlier = |name: &str| number_of(name).is_some_and(|number| number < first_kept);
-        self.delete(JOURNAL, is_earlier).await?;
-        self.delete(SEGMENTS, is_earlier).await
+        // An immutable store may still protect the latest of them. No backup leads to the entries that remain.
+        let entries = self.delete(JOURNAL, is_earlier).await;
+        entries.and(self.delete(SEGMENTS, is_earlier).await)
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! bloodraven.json                               the format's version; the only object that is not encrypted
 //! head.json.zst.age                             a copy of the latest entry, which also shows when that one is missing
+//! heads/<countdown>.json.zst.age                the same, in a versioned or immutable bucket
 //! journal/<number>.json.zst.age                 the entries
 //! binlog/<number>-<id>.binlog.zst.age.<part>    their segments
 //! manifests/<id>.json.zst.age                   the base backups
@@ -17,9 +18,11 @@ mod backups;
 mod blob;
 mod connect;
 mod error;
+mod head;
 mod journal;
 mod key;
 mod objects;
+mod request;
 
 pub use backups::Catalog;
 pub use connect::BucketOptions;

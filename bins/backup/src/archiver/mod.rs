@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use self::source::{Choice, Source};
 use self::spool::Spool;
 use crate::clients::{Clients, is_failing_over};
+use crate::outage;
 use crate::sites::{self, Server, ServerState};
 
 /// With the age of a sample and the upload, this keeps the archive less than 10 s behind.
@@ -309,6 +310,10 @@ impl Session<'_> {
             // A fenced server says nothing about the commits of its successor.
             next.complete_to = Some(sample.time).filter(|_| sample.is_writable).or(next.complete_to);
         }
+        // Of two copies of one entry, readers take that with the later time. The primary's clock can be set back.
+        if next.number == self.head.number && next.complete_to < self.head.complete_to {
+            next = next.successor();
+        }
         if next.number > self.head.number {
             bucket.append(&next).await?;
         } else if next != self.head {
@@ -323,7 +328,7 @@ impl Session<'_> {
 /// Waits until the archive has recorded the group's last promotion, and returns the head and the group.
 pub(crate) async fn wait_until_current(clients: &Clients) -> Result<(Entry, Group)> {
     let deadline = Instant::now() + SILENCE_TIMEOUT;
-    while Instant::now() < deadline {
+    while !outage::has_expired(deadline, &clients.bucket) {
         if let Some(head) = clients.bucket.head().await? {
             let group = clients.group().await?;
             check_owner(clients, &head, &group)?;

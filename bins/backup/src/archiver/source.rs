@@ -101,11 +101,11 @@ pub(super) async fn find_last_commit(bucket: &Bucket, head: &Entry, kept: &GtidS
                     .rfind(|commit| kept.contains(&commit.gtid)));
             }
         }
-        Ok(None)
+        Ok::<_, BucketError>(None)
     };
     match search.await {
         // No replay gets past such an object.
-        Err(BucketError::Damaged { .. } | BucketError::WrongKey(_)) => Ok(None),
+        Err(error) if error.is_unreadable_object() => Ok(None),
         found => Ok(found?),
     }
 }

@@ -20,7 +20,7 @@ use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clients::Clients;
-use crate::scratch::{Launcher, Scratch};
+use crate::scratch::{INHERITED_SETTINGS, Launcher, Scratch};
 use crate::sites::{self, Server};
 use crate::sql;
 use crate::task::Task;
@@ -30,12 +30,6 @@ const CATCH_UP_SECONDS: u64 = 30;
 /// A donor whose commits hang sends nothing, and never reports an error.
 const STALL_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// The variables that a clone compares, that the files depend on, or that change the result of replayed DDL.
-const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('character_set_server', 'collation_server', \
-     'character_set_filesystem', 'innodb_page_size', 'innodb_data_file_path', 'lower_case_table_names', 'partial_revokes', \
-     'innodb_default_row_format', 'innodb_file_per_table', 'innodb_ft_min_token_size', 'innodb_ft_max_token_size', \
-     'innodb_ft_enable_stopword', 'innodb_ft_server_stopword_table', 'ngram_token_size', 'div_precision_increment', \
-     'automatic_sp_privileges') AND value <> ''";
 const PLUGINS: &str = "SELECT IFNULL(GROUP_CONCAT(DISTINCT plugin_library SEPARATOR ';'), '') FROM information_schema.plugins \
      WHERE plugin_status = 'ACTIVE'";
 const PROGRESS: &str =
@@ -87,7 +81,9 @@ impl Donor {
     }
 
     pub(super) async fn settings(&mut self) -> Result<BTreeMap<String, String>> {
-        let rows = sql::rows(&mut self.session, SETTINGS).await?;
+        let names = INHERITED_SETTINGS.map(quoted).join(", ");
+        let query = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ({names}) AND value <> ''");
+        let rows = sql::rows(&mut self.session, &query).await?;
         rows.iter()
             .map(|row| Ok((row.get("variable_name")?, row.get("value")?)))
             .collect()
@@ -107,7 +103,7 @@ impl Donor {
         );
         task.progress.report("starting a scratch server".to_owned());
         let mut recipient =
-            Launcher::new(&clients.config.backup, task.directory.join("recipient"), settings).with_small_redo_log();
+            Launcher::new(&clients.config.backup, task.directory.join("recipient"), settings)?.with_small_redo_log();
         recipient.initialize().await?;
         // The recipient must have every plugin that the donor has.
         recipient.options.push(format!("--plugin-load-add={plugins}"));

@@ -4,12 +4,11 @@ mod clone;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use bloodraven_archive::{Cause, Entry, Manifest, expired_backups, running_operation};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use bloodraven_archive::{Cause, Entry, Manifest, expired_backups, spare_backups_in_use};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::SiteName;
-use bloodraven_types::backup::OperationKind;
 
 use self::clone::Donor;
 use crate::archiver;
@@ -76,7 +75,7 @@ async fn make_copy(task: &Task, before: &Entry, mut donor: Donor) -> Result<(Man
     disk::recreate(&task.directory).await?;
     let settings = donor.settings().await?;
     let time_zone_offsets = Some(sql::time_zone_offsets(&mut donor.session).await?);
-    let copy = Launcher::new(&clients.config.backup, task.directory.join("data"), &settings).with_small_redo_log();
+    let copy = Launcher::new(&clients.config.backup, task.directory.join("data"), &settings)?.with_small_redo_log();
     donor.clone_into(task, &settings, &copy.data).await?;
     task.progress.begin("Recovering", "starting the copy");
     let mut scratch = copy.start().await?;
@@ -141,16 +140,11 @@ async fn prune(clients: &Clients) -> Result<()> {
     let catalog = clients.bucket.catalog(&head).await?;
     let group = clients.group().await?;
     archiver::check_owner(clients, &head, &group)?;
-    for kind in [OperationKind::Restore, OperationKind::Verification] {
-        ensure!(
-            running_operation(&group, kind).is_none(),
-            "a {kind} that is running may need them"
-        );
-    }
     // Both clocks must agree, so that a wrong one cannot expire everything.
     let latest = catalog.backups.last().context("the new backup is not listed")?.time;
     let retention = jiff::SignedDuration::from_hours(24 * i64::from(clients.config.backup.retention_days));
     let cutoff = latest.min(clients.clock.now().inner()).checked_sub(retention)?;
-    let expired = expired_backups(&catalog.outline(head), &catalog.backups, &catalog.verifications, cutoff);
+    let mut expired = expired_backups(&catalog.outline(head), &catalog.backups, &catalog.verifications, cutoff);
+    spare_backups_in_use(&group, &mut expired).map_err(|kind| anyhow!("a {kind} that is running may need them"))?;
     Ok(clients.bucket.prune(&catalog, &expired).await?)
 }

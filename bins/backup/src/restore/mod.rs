@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_archive::{Owner, Point, Promotion, Verification};
-use bloodraven_bucket::Bucket;
+use bloodraven_bucket::{Bucket, BucketError, Catalog};
 use bloodraven_controllers::restore::{install, release_if_unchanged};
 use bloodraven_failover::restore::is_replacing_data;
 use bloodraven_failover::view::{primary, recorded};
@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 use self::install::PlannedBackup;
 use self::planning::Planned;
 use crate::clients::Clients;
+use crate::outage;
 use crate::progress::Metered;
 use crate::sites::Server;
 use crate::task::Task;
@@ -77,25 +78,46 @@ pub(crate) async fn verify(task: &Task) -> Result<String> {
         .record_verification(&planned.plan.backup.id, &verification)
         .await?;
     drop(scratch);
-    let audit = read_earlier_objects(task, &bucket, &planned).await;
+    let audit = audit(task, &bucket, &planned).await;
     audit.context("the latest state is verified, but an earlier part of the window cannot be restored")?;
     Ok(format!("restored and checked {}", describe(&planned)))
 }
 
 /// The restorable window also depends on its first backup, and on the logs before the latest one.
-async fn read_earlier_objects(task: &Task, bucket: &Bucket, planned: &Planned) -> Result<()> {
+async fn audit(task: &Task, bucket: &Bucket, planned: &Planned) -> Result<()> {
     task.progress
         .begin("Auditing", "reading the earlier backup and binary logs");
-    let catalog = bucket.catalog(planned.outline.head()).await?;
+    let mut catalog = bucket.catalog(planned.outline.head()).await?;
+    while let Err(error) = read_earlier_objects(task, bucket, planned, &catalog).await {
+        if !error.is_unreadable_object() {
+            return Err(error.into());
+        }
+        // Retention may have deleted the object meanwhile. It deletes the manifests first.
+        let before = std::mem::replace(&mut catalog, bucket.catalog(planned.outline.head()).await?);
+        let was_pruned =
+            catalog.damage.is_empty() && before.backups.iter().any(|backup| !catalog.backups.contains(backup));
+        ensure!(was_pruned, error);
+    }
+    Ok(())
+}
+
+async fn read_earlier_objects(
+    task: &Task,
+    bucket: &Bucket,
+    planned: &Planned,
+    catalog: &Catalog,
+) -> Result<(), BucketError> {
     let first = planned.outline.first_backup_of_window(&catalog.backups);
     if let Some(backup) = first.filter(|first| first.id != planned.plan.backup.id) {
         let (meter, bytes) = (task.progress.clone(), backup.bytes);
-        let read = bucket.download(&backup.data, move |file| {
+        let read = bucket.download_backup(&backup.id, move |file| {
             std::io::copy(&mut Metered::new(file, meter, bytes), &mut std::io::sink())
         });
         read.await?;
     }
-    let mut numbers = planned.outline.entries_after(planned.first_entry);
+    let mut numbers = planned
+        .outline
+        .entries_after(catalog.first_entry().unwrap_or(planned.first_entry));
     numbers.retain(|number| *number <= planned.plan.backup.entry_before);
     let reads = bucket
         .entries(numbers)
@@ -106,7 +128,7 @@ async fn read_earlier_objects(task: &Task, bucket: &Bucket, planned: &Planned) -
                 None => Ok(()),
             }
         });
-    Ok(reads.await?)
+    reads.await
 }
 
 pub(crate) async fn restore(task: &Task) -> Result<String> {
@@ -126,7 +148,7 @@ pub(crate) fn describe(Planned { plan, .. }: &Planned) -> String {
 async fn plan(task: &Task) -> Result<(Bucket, Planned)> {
     let (clients, request) = (&task.clients, task.operation.request.clone().unwrap_or_default());
     task.progress.begin("Planning", "reading the journal");
-    let bucket = open_source(clients, &request)?;
+    let bucket = open_source(task, &request)?;
     let group = clients.group().await?;
     let recorded = task.current(&group)?.plan.as_ref();
     let present = present_transactions(clients, &group).await;
@@ -154,11 +176,11 @@ async fn plan(task: &Task) -> Result<(Bucket, Planned)> {
     Ok((bucket, planned))
 }
 
-fn open_source(clients: &Clients, request: &RestoreRequest) -> Result<Bucket> {
-    request.from.as_ref().map_or_else(
-        || Ok(clients.bucket.clone()),
-        |url| clients.config.backup.open_bucket(url),
-    )
+fn open_source(task: &Task, request: &RestoreRequest) -> Result<Bucket> {
+    Ok(match &request.from {
+        Some(url) => outage::tolerate(&task.clients.config.backup.open_bucket(url)?, &task.progress),
+        None => task.clients.bucket.clone(),
+    })
 }
 
 /// The primary's transactions or, if it does not respond, those that it last reported.
@@ -196,7 +218,7 @@ async fn wait_for_archiver(task: &Task, bucket: &Bucket, request: &RestoreReques
         if (is_complete && promotion.is_none()) || bucket.url() != task.clients.bucket.url() {
             break;
         }
-        if Instant::now() > deadline {
+        if outage::has_expired(deadline, bucket) {
             task.progress
                 .warn("the archive lacks the group's latest transactions".to_owned());
             ensure!(

@@ -15,10 +15,10 @@ use crate::scratch::{Launcher, Scratch, check, disk};
 use crate::sql;
 
 /// How to start the copy that [`rebuild`] leaves in `directory`.
-pub(super) fn launcher(config: &BackupSection, plan: &Plan, directory: &Path) -> Launcher {
-    let mut launcher = Launcher::new(config, directory.join("data"), &plan.backup.settings);
+pub(super) fn launcher(config: &BackupSection, plan: &Plan, directory: &Path) -> Result<Launcher> {
+    let mut launcher = Launcher::new(config, directory.join("data"), &plan.backup.settings)?;
     launcher.uses_utc = plan.backup.time_zone_offsets == Some([0, 0]);
-    launcher
+    Ok(launcher)
 }
 
 /// Replaces the contents of `directory`. The returned server has exactly the expected transactions, and no damaged table.
@@ -29,12 +29,13 @@ pub(crate) async fn rebuild(
     directory: &Path,
     progress: &Progress,
 ) -> Result<Scratch> {
-    let (backup, launcher) = (&plan.backup, launcher(config, plan, directory));
+    let (backup, launcher) = (&plan.backup, launcher(config, plan, directory)?);
+    launcher.check_program().await?;
     progress.begin("Downloading", format!("downloading backup {}", backup.id));
     disk::recreate(directory).await?;
     disk::require_space(directory, backup.bytes)?;
     let (data, meter, bytes) = (launcher.data.clone(), progress.clone(), backup.bytes);
-    let download = bucket.download(&backup.data, move |file| {
+    let download = bucket.download_backup(&backup.id, move |file| {
         tar::Archive::new(Metered::new(file, meter, bytes)).unpack(data)
     });
     download.await.with_context(|| {

@@ -27,6 +27,26 @@ pub(crate) const ACCOUNT: &str = "bloodraven_scratch";
 /// A data directory opens only with the values that it was initialized with.
 pub(crate) const FILE_SETTINGS: [&str; 3] = ["lower_case_table_names", "innodb_page_size", "innodb_data_file_path"];
 
+/// The variables that a clone compares, that the files depend on, or that change the result of replayed DDL.
+pub(crate) const INHERITED_SETTINGS: [&str; 16] = [
+    "character_set_server",
+    "collation_server",
+    "character_set_filesystem",
+    "innodb_page_size",
+    "innodb_data_file_path",
+    "lower_case_table_names",
+    "partial_revokes",
+    "innodb_default_row_format",
+    "innodb_file_per_table",
+    "innodb_ft_min_token_size",
+    "innodb_ft_max_token_size",
+    "innodb_ft_enable_stopword",
+    "innodb_ft_server_stopword_table",
+    "ngram_token_size",
+    "div_precision_increment",
+    "automatic_sp_privileges",
+];
+
 const OPTIONS: [&str; 24] = [
     // A copy has its donor's replication channel and events, which must not run.
     "--skip-networking",
@@ -84,16 +104,41 @@ pub(crate) struct Scratch {
 }
 
 impl Launcher {
-    /// `settings` are those of the donor.
-    pub(crate) fn new(config: &BackupSection, data: PathBuf, settings: &BTreeMap<String, String>) -> Self {
+    /// `settings` are those of the donor. Whoever can write a manifest must not be able to make mysqld load or run a file.
+    pub(crate) fn new(config: &BackupSection, data: PathBuf, settings: &BTreeMap<String, String>) -> Result<Self> {
+        if let Some(name) = settings
+            .keys()
+            .find(|name| !INHERITED_SETTINGS.contains(&name.as_str()))
+        {
+            bail!(
+                "the backup's manifest has the unknown setting {name:?}; use the release that took the backup, or check who \
+                 can write to the bucket"
+            );
+        }
         let inherited = settings.iter().map(|(name, value)| format!("--loose-{name}={value}"));
         let options = OPTIONS.map(str::to_owned).into_iter().chain(inherited);
-        Self {
+        Ok(Self {
             program: config.mysqld.clone(),
             data,
             uses_utc: false,
             options: options.chain(config.mysqld_options.iter().cloned()).collect(),
-        }
+        })
+    }
+
+    /// Fails if the program cannot run, which would otherwise show only after the download.
+    pub(crate) async fn check_program(&self) -> Result<()> {
+        let mut command = Command::new(&self.program);
+        let cause = match command
+            .args(["--no-defaults", "--version"])
+            .kill_on_drop(true)
+            .output()
+            .await
+        {
+            Ok(output) if output.status.success() => return Ok(()),
+            Ok(output) => format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status),
+            Err(error) => error.to_string(),
+        };
+        bail!("cannot run {}: {cause}; set backup.mysqld", self.program.display())
     }
 
     /// For a server that writes little. Its redo log would otherwise add 100 MiB to each backup.
@@ -248,4 +293,23 @@ pub(crate) fn random_password() -> Result<SecretString> {
 
 fn path_option(name: &str, path: &Path) -> OsString {
     OsString::from_iter([format!("--{name}=").as_ref(), path.as_os_str()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A manifest's known settings reach mysqld, and any other is refused by name.
+    #[test]
+    fn only_known_settings_are_passed_on() {
+        let launcher = |name: &str| {
+            let settings = [(name.to_owned(), "1".to_owned())].into();
+            Launcher::new(&BackupSection::default(), PathBuf::new(), &settings)
+        };
+        let options = launcher("lower_case_table_names").unwrap().options;
+        assert!(options.contains(&"--loose-lower_case_table_names=1".to_owned()));
+        for name in ["plugin_dir", "init-file"] {
+            assert!(launcher(name).unwrap_err().to_string().contains(name));
+        }
+    }
 }

@@ -27,7 +27,7 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      # An interrupted operation continues without this Job, and repeating a failed one would load the donor again.
+      # An interrupted operation continues without this Job, and the archiver repeats a failed backup.
       backoffLimit: 0
       template: {{- include "mysql-group.jobPod" (set $job "args" (ternary (list) (list "--verify") (eq $kind "backup"))) | nindent 8 }}
 {{- end }}

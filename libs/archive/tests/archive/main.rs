@@ -8,6 +8,7 @@
 
 mod world;
 
+mod automatic;
 mod format;
 mod plans;
 mod random;

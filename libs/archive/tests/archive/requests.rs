@@ -152,7 +152,7 @@ fn credentials_in_a_url_are_not_recorded() {
 }
 
 /// Sets the annotation, and applies the steps that follow.
-fn request(group: &mut Group, annotation: &str, value: &str) -> Vec<RequestStep> {
+pub(crate) fn request(group: &mut Group, annotation: &str, value: &str) -> Vec<RequestStep> {
     group.annotations.insert(annotation.to_owned(), value.to_owned());
     let mut steps = Vec::new();
     while let Some(step) = next_request_step(group, Timestamp::new(at(0))) {
@@ -175,7 +175,7 @@ fn state(group: &Group, kind: OperationKind) -> (&str, OperationPhase) {
     (&operation.id, operation.phase)
 }
 
-fn group() -> Group {
+pub(crate) fn group() -> Group {
     let second = ConfigDuration::seconds(1);
     Group::from(bloodraven_types::Group {
         key: GroupKey::new("shop", "orders"),

@@ -1,7 +1,10 @@
 //! Which backups expire.
 
-use bloodraven_archive::Point;
+use bloodraven_archive::{Point, spare_backups_in_use};
+use bloodraven_types::Timestamp;
+use bloodraven_types::backup::{Operation, OperationKind};
 
+use crate::requests::group;
 use crate::world::{IAD, PDX, World, gtid};
 
 /// The last backup before the cutoff stays, because a restore to the cutoff begins with it.
@@ -50,4 +53,26 @@ fn restore_can_be_undone() {
     world.archive().restore(Point::Before(gtid(IAD, 2))).archive().back_up();
     assert!(world.prune(cutoff).is_empty());
     assert_eq!(world.values_at(Point::Time(cutoff)), [1, 2, 3, 4]);
+}
+
+/// A running verification keeps only the backup of its plan, while a restore keeps all.
+#[test]
+fn verification_keeps_only_its_backup() {
+    let mut world = World::new();
+    let (used, now) = (world.write(1).archive().back_up(), Timestamp::new(world.now()));
+    let expired = |kind, is_planned| {
+        let (mut group, mut operation) = (group(), Operation::new(kind, "a".to_owned(), now));
+        if is_planned {
+            operation.plan.get_or_insert_default().backup.clone_from(&used);
+        }
+        group.status.backup.get_or_insert_default().record(operation);
+        let mut expired = Vec::from_iter(&world.backups);
+        spare_backups_in_use(&group, &mut expired).ok().map(|()| expired)
+    };
+    assert_eq!(
+        expired(OperationKind::Verification, true),
+        Some(vec![&world.backups[0]])
+    );
+    assert_eq!(expired(OperationKind::Verification, false), None);
+    assert_eq!(expired(OperationKind::Restore, true), None);
 }

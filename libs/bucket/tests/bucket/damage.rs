@@ -42,7 +42,7 @@ async fn damaged_part_is_named() {
     let archive = Archive::filled().await;
     for blob in [
         archive.head().await.segment.unwrap().data,
-        archive.catalog().await.backups[1].data.clone(),
+        archive.bucket.manifest("b3").await.unwrap().data,
     ] {
         let part = format!("{}.00000000", blob.name);
         for _ in each_damage(&archive, &part, "base/b2.tar.zst.age.00000000") {

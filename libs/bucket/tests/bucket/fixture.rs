@@ -9,6 +9,8 @@ use bloodraven_bucket::{Bucket, BucketError, BucketOptions, Catalog, Key};
 use secrecy::ExposeSecret as _;
 use tempfile::TempDir;
 
+use crate::mock::{AWS, Mock};
+
 pub(crate) const HEAD: &str = "head.json.zst.age";
 const SERVER: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
@@ -31,9 +33,20 @@ impl Archive {
         }
     }
 
-    /// Has the entries 1 to 3. The last two have a segment each, and the verified backups `b2` and `b3`.
+    /// An empty archive in the mock's S3 bucket.
+    pub(crate) fn on(mock: &Mock) -> Self {
+        let mut archive = Self::empty();
+        archive.bucket = archive.open(&mock.options("s3://backups", &AWS)).unwrap();
+        archive
+    }
+
     pub(crate) async fn filled() -> Self {
-        let (archive, mut entry) = (Self::empty(), first_entry());
+        Self::empty().fill().await
+    }
+
+    /// Adds the entries 1 to 3. The last two have a segment each, and the verified backups `b2` and `b3`.
+    pub(crate) async fn fill(self) -> Self {
+        let (archive, mut entry) = (self, first_entry());
         let bucket = &archive.bucket;
         bucket.prepare().await.unwrap();
         bucket.append(&entry).await.unwrap();

@@ -7,9 +7,12 @@
 )]
 
 mod fixture;
+mod mock;
 
 mod damage;
 mod keys;
+mod outages;
 mod providers;
 mod prune;
+mod stores;
 mod writing;

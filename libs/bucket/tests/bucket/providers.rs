@@ -1,20 +1,14 @@
 //! The requests for S3, Google Cloud Storage and Azure. Every client has the mock as its endpoint, and only those with
 //! static keys are used: others would contact the cloud's metadata service.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use bloodraven_bucket::BucketOptions;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
 
-use crate::fixture::{Archive, assert_fails, entry_name, first_entry, options};
+use crate::fixture::{Archive, assert_fails, entry_name, first_entry};
+use crate::mock::{AWS, Mock, target};
 
-const AWS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "tester\n"), ("AWS_SECRET_ACCESS_KEY", "secret\n")];
 const AZURE: [(&str, &str); 2] = [
     ("AZURE_STORAGE_ACCOUNT_NAME", "tester"),
     ("AZURE_STORAGE_ACCOUNT_KEY", "c2VjcmV0\n"),
@@ -220,76 +214,4 @@ fn google_key() -> String {
         BASE64_STANDARD.encode(der.as_ref())
     );
     json!({"private_key": pem, "private_key_id": "1", "client_email": "tester@example.invalid"}).to_string()
-}
-
-fn target(request: &str) -> &str {
-    request.split(' ').nth(1).unwrap()
-}
-
-/// An HTTP server that records the head of each request.
-struct Mock {
-    endpoint: String,
-    requests: Arc<Mutex<Vec<String>>>,
-}
-
-impl Mock {
-    /// Stores objects, and responds to conditional creates with these status codes.
-    async fn store(created: u16, conflict: u16) -> Self {
-        let mut objects = BTreeMap::<String, Vec<u8>>::new();
-        Self::start(
-            move |request, body| match (objects.get(target(request)), request.contains("-match: ")) {
-                (found, _) if request.starts_with("GET") => {
-                    found.map_or((404, Vec::new()), |found| (200, found.clone()))
-                }
-                (Some(_), true) => (conflict, Vec::new()),
-                (_, is_conditional) => {
-                    objects.insert(target(request).to_owned(), body);
-                    (if is_conditional { created } else { 200 }, Vec::new())
-                }
-            },
-        )
-        .await
-    }
-
-    async fn start(mut respond: impl FnMut(&str, Vec<u8>) -> (u16, Vec<u8>) + Send + 'static) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mock = Self {
-            endpoint: format!("http://{}", listener.local_addr().unwrap()),
-            requests: Arc::default(),
-        };
-        let requests = Arc::clone(&mock.requests);
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let (mut stream, mut request) = (BufReader::new(stream), String::new());
-                while stream.read_line(&mut request).await.unwrap() > "\r\n".len() {}
-                let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
-                let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-                stream.read_exact(&mut body).await.unwrap();
-                let (status, body) = respond(&request, body);
-                requests.lock().unwrap().push(request);
-                let head = format!(
-                    "HTTP/1.1 {status} Mock\r\nconnection: close\r\netag: \"1\"\r\n\
-                     last-modified: Sun, 01 Mar 2026 14:05:00 GMT\r\ncontent-length: {}\r\n\r\n",
-                    body.len()
-                );
-                stream.write_all(&[head.into_bytes(), body].concat()).await.unwrap();
-            }
-        });
-        mock
-    }
-
-    fn options(&self, url: &str, variables: &[(&str, &str)]) -> BucketOptions {
-        BucketOptions {
-            endpoint: Some(self.endpoint.clone()),
-            environment: variables
-                .iter()
-                .map(|&(name, value)| (name.to_owned(), value.into()))
-                .collect(),
-            ..options(url)
-        }
-    }
-
-    fn requests(&self) -> Vec<String> {
-        self.requests.lock().unwrap().clone()
-    }
 }

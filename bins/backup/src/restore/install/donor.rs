@@ -77,7 +77,7 @@ impl Donor {
             std::fs::write(&token_file, token.unwrap_or_default())?;
         }
         task.progress.begin("Serving", "starting the copy as a donor");
-        let mut launcher = rebuild::launcher(config, plan, &task.directory);
+        let mut launcher = rebuild::launcher(config, plan, &task.directory)?;
         launcher.options.extend(OPTIONS.map(str::to_owned));
         launcher.options.extend([
             format!("--port={port}"),

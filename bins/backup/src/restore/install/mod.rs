@@ -28,6 +28,8 @@ use crate::task::Task;
 
 /// Enough to copy the grant tables of a server with very many accounts.
 const DONOR_TIMEOUT: Duration = Duration::from_secs(600);
+/// The group is fenced meanwhile, and an unreliable bucket could delay each of many requests.
+const ARCHIVING_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The point that a plan leads to.
 pub(super) struct PlannedBackup<'a> {
@@ -101,7 +103,9 @@ impl Backup<Task> for PlannedBackup<'_> {
 
     async fn start_donor(&self, marker: &GtidSet, reserved: &GtidSet, needs_guard: bool) -> Result<Donor> {
         let started = Donor::start(self.task, self.source, self.plan, marker, reserved, needs_guard);
-        Box::pin(started).await.map_err(failure)
+        let donor = Box::pin(started).await.map_err(failure)?;
+        timeline::wait_out_outage(self.task).await.map_err(failure)?;
+        Ok(donor)
     }
 
     async fn check_room(&self, donor: &Donor) -> Result<()> {
@@ -117,13 +121,15 @@ impl Backup<Task> for PlannedBackup<'_> {
     }
 
     async fn archive(&self, group: &Group, present: &GtidSet) -> Result<()> {
-        timeline::record_last_promotion(self.task, group)
+        let archiving = tokio::time::timeout(ARCHIVING_TIMEOUT, async {
+            timeline::record_last_promotion(self.task, group).await?;
+            timeline::require_archived(self.task, group, present).await
+        });
+        let unavailable = "the last transactions cannot be archived; restore again when the bucket is available";
+        let archived = archiving
             .await
-            .map_err(failure)?;
-        if let Some(warning) = timeline::require_archived(self.task, group, present)
-            .await
-            .map_err(failure)?
-        {
+            .map_err(|_| RestoreError::Other(unavailable.to_owned()))?;
+        if let Some(warning) = archived.map_err(failure)? {
             self.task.progress.warn(warning);
         }
         Ok(())

@@ -14,12 +14,14 @@ use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use tokio::time::{Instant, sleep};
 
-use crate::archiver;
+use crate::restore::present_transactions;
 use crate::task::Task;
+use crate::{archiver, outage};
 
 /// An archiver with a writable primary writes the head three times in this period.
 const OWNER_SILENCE: Duration = Duration::from_secs(15);
 const ARCHIVER_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Fails unless the group may continue its archive. Returns the head if the restore takes it over from another group.
@@ -39,7 +41,7 @@ pub(super) async fn check_ownership(task: &Task, source: &Bucket) -> Result<Opti
         "checking that the former group {former} no longer writes the archive"
     ));
     let deadline = Instant::now() + OWNER_SILENCE;
-    while Instant::now() < deadline {
+    while !outage::has_expired(deadline, bucket) {
         sleep(POLL_INTERVAL).await;
         require_abandoned(task, Some(&head)).await?;
     }
@@ -58,6 +60,28 @@ pub(super) async fn require_abandoned(task: &Task, head: Option<&Entry>) -> Resu
     Ok(())
 }
 
+/// Lets the bucket and the archiver recover while the group still accepts writes. The check after the fence decides whether
+/// the archive is complete.
+pub(super) async fn wait_out_outage(task: &Task) -> Result<()> {
+    let clients = &task.clients;
+    clients.bucket.head().await?;
+    let group = clients.group().await?;
+    if clients.bucket.last_outage().is_none() || group.status.active_site.is_none() {
+        return Ok(());
+    }
+    task.progress.report("waiting for the archiver to catch up".to_owned());
+    let present = present_transactions(clients, &group).await;
+    let deadline = Instant::now() + BACKLOG_TIMEOUT;
+    while own_head(task, &group)
+        .await?
+        .is_some_and(|head| !head.end.contains(&present))
+        && Instant::now() < deadline
+    {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
 /// Records a promotion from just before the claim, which may have discarded archived transactions. The archiver begins no
 /// section under the claim.
 pub(super) async fn record_last_promotion(task: &Task, group: &Group) -> Result<()> {
@@ -66,7 +90,7 @@ pub(super) async fn record_last_promotion(task: &Task, group: &Group) -> Result<
         && let Ok(Some(next)) = head.successor().follow(&Promotion::all(group))
     {
         match archiver::begin_section(&task.clients, &head, &next).await {
-            Err(error) if Instant::now() > deadline => return Err(error),
+            Err(error) if outage::has_expired(deadline, &task.clients.bucket) => return Err(error),
             Ok(()) | Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
@@ -100,7 +124,7 @@ pub(super) async fn require_archived(task: &Task, group: &Group, present: &GtidS
             }
             break "no base backup leads to the group's present state (wait for a running one, or take one)".to_owned();
         }
-        if Instant::now() > deadline {
+        if outage::has_expired(deadline, &task.clients.bucket) {
             break format!("the archive lacks {missing}");
         }
         sleep(POLL_INTERVAL).await;

@@ -158,7 +158,8 @@ async fn the_copy_must_have_the_expected_transactions() -> TestResult {
     bucket.append(&entry).await?;
     assert_refused(&stack, &[], &format!("the replay has stopped without {absent}")).await?;
 
-    let mut backup = bucket.catalog(&entry).await?.backups.pop().ok_or("no backup")?;
+    let latest = bucket.catalog(&entry).await?.backups.pop().ok_or("no backup")?;
+    let mut backup = bucket.manifest(&latest.id).await?;
     backup.id.push('1');
     (backup.entry_before, backup.entry_after, backup.gtid_set) = (entry.number, entry.number, entry.end);
     bucket.commit_backup(&backup).await?;

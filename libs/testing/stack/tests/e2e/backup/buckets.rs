@@ -1,0 +1,84 @@
+//! Operations on an S3 server that keeps versions, and goes down.
+
+use bloodraven_lab::ProcessName;
+use bloodraven_stack::{Component, Stack, Storage};
+use bloodraven_types::backup::OperationKind;
+use tokio::process::Command;
+
+use super::checks::{assert_refused, start};
+use super::in_place::{ALL_SITES, assert_restored, make_mistake};
+use crate::fleet::fixture::{IAD, SCENARIO_TIMEOUT, TestResult, eventually, insert, options};
+
+const VERSIONING: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+/// After versioning is enabled, a restore and a backup each outlast an outage of the bucket, and `list` shows the result.
+#[tokio::test(flavor = "multi_thread")]
+async fn operations_outlast_an_outage_of_a_versioned_bucket() -> TestResult {
+    let stack = start(options("bucket-outage").with_backup(Storage::S3)).await?;
+    send_to_bucket(&stack, "versioning=", &["--request", "PUT", "--data", VERSIONING]).await?;
+    insert(&stack, IAD, 5).await?;
+    let request = make_mistake(&stack, IAD, "DELETE FROM app.orders").await?;
+    let seen = stack.logs(Component::Backup).len();
+    let id = stack.request_restore(OperationKind::Restore, request).await?;
+    stack.wait_for_step(seen, "Checking").await?;
+    stack.lab().kill(&ProcessName::S3).await?;
+    eventually("an outage of a minute", SCENARIO_TIMEOUT * 3, async || {
+        Ok((stack.backup_metric("archive_lag_seconds").await > Some(65.0)).then_some(()))
+    })
+    .await?;
+    // The group still accepts writes, which the restore must see archived.
+    insert(&stack, IAD, 2).await?;
+    stack.lab().start(&ProcessName::S3).await?;
+    stack.wait_for_success(&id).await?;
+
+    stack.wait_for_step(seen, "Cloning").await?;
+    let seen = stack.logs(Component::Backup).len();
+    stack.lab().kill(&ProcessName::S3).await?;
+    stack.wait_for_archiver_log(seen, "waiting for the bucket").await?;
+    stack.lab().start(&ProcessName::S3).await?;
+    stack.wait_for_archiver_log(seen, "the operation has succeeded").await?;
+    assert_restored(&stack, &ALL_SITES, 5).await?;
+
+    let versions = send_to_bucket(&stack, "versions=", &[]).await?;
+    assert!(
+        versions.matches("/head.json").count() <= 2 && versions.contains("/heads/"),
+        "{versions}"
+    );
+    stack.wait_until_archived().await?;
+    let list = String::from_utf8(stack.backup_command()?.arg("list").output().await?.stdout)?;
+    println!("{list}");
+    assert!(list.starts_with("Timeline 2 of ") && list.contains("\nTimeline 1 of "));
+    assert_eq!(
+        [": restorable from ", " never "].map(|text| list.matches(text).count()),
+        [2, 2]
+    );
+    stack.configure_archiver("backup.mysqld", "/missing/mysqld");
+    assert_refused(&stack, &[], "error: cannot run /missing/mysqld").await?;
+    Ok(stack.down().await?)
+}
+
+async fn send_to_bucket(stack: &Stack, query: &str, arguments: &[&str]) -> TestResult<String> {
+    let server = stack.archive()?.server.clone().ok_or("no S3 server")?;
+    let output = Command::new("curl")
+        .args([
+            "--silent",
+            "--fail-with-body",
+            "--noproxy",
+            "*",
+            "--aws-sigv4",
+            "aws:amz:us-east-1:s3",
+        ])
+        .args([
+            "--header",
+            "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+            "--header",
+            "content-type: text/xml",
+        ])
+        .args(["--user", &format!("{}:{}", server.keys.user, server.keys.password)])
+        .args(arguments)
+        .arg(format!("http://{}/{}?{query}", server.address, server.bucket))
+        .output()
+        .await?;
+    assert!(output.status.success(), "{output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
