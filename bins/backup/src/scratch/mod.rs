@@ -104,7 +104,7 @@ pub(crate) struct Scratch {
 }
 
 impl Launcher {
-    /// `settings` are those of the donor. Whoever can write a manifest must not be able to make mysqld load or run a file.
+    /// `settings` are those of the donor. Unknown ones are refused, because they could make mysqld load or run a file.
     pub(crate) fn new(config: &BackupSection, data: PathBuf, settings: &BTreeMap<String, String>) -> Result<Self> {
         if let Some(name) = settings
             .keys()

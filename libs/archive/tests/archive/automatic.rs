@@ -1,4 +1,4 @@
-//! The backups that the archiver begins by itself.
+//! Automatic base backups.
 
 use bloodraven_archive::{Cause, due_backup};
 use bloodraven_types::annotation::{BACKUP, CANCEL_BACKUP_OPERATION};
