@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Replica, Stack};
+use bloodraven_types::Outcome;
 
 use super::fixture::{Failure, Fixture};
 use super::kill_point::KillPoint;
 use super::{EVERY_PHASE, selected_cells, stack_options};
-use crate::support::{is_interrupted_handshake, wait_for_run};
+use crate::support::{eventually, is_interrupted_handshake, wait_for_run, writable_sites};
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -45,6 +46,12 @@ async fn a_killed_binary_leaves_no_proxied_client_waiting(victim: Victim) -> Res
 tests_for!(a_killed_binary_leaves_no_proxied_client_waiting:
     proxy = Victim::Proxy, fencer = Victim::Fencer, nats = Victim::Nats, api_server = Victim::ApiServer);
 
+async fn wait_for_writer(stack: &Stack, exists: bool) -> Result<(), Failure> {
+    let what = if exists { "a writable site" } else { "no writable site" };
+    let holds = async || Ok((writable_sites(stack).await?.is_empty() != exists).then_some(()));
+    eventually(what, RECOVERY_TIMEOUT, holds).await
+}
+
 async fn run(stack: &Stack, cell: &Cell) -> Result<(), Failure> {
     let (&Cell(victim, point), fixture) = (cell, Fixture::prepare(stack).await?);
     let ledger = stack.start_ledger_with(&stack.proxied_ledger_options()).await?;
@@ -73,6 +80,11 @@ async fn run(stack: &Stack, cell: &Cell) -> Result<(), Failure> {
         Victim::Nats | Victim::ApiServer => stack.lab().kill(&server).await?,
     }
     hold.release(stack).await?;
+    if (victim, point) == (Victim::ApiServer, KillPoint::RollingBack) {
+        // Promises extend only a lease that its holder has renewed, so the source is unfenced and then fenced again.
+        wait_for_writer(stack, true).await?;
+        wait_for_writer(stack, false).await?;
+    }
     match victim {
         // The run has to complete without it.
         Victim::Proxy => {}
@@ -84,6 +96,11 @@ async fn run(stack: &Stack, cell: &Cell) -> Result<(), Failure> {
         fixture.check_outcome(&run, point.outcome()).await?;
         stack.start(Component::Proxy).await?;
     } else {
+        let outcome = run.result.as_ref().map(|result| result.outcome);
+        if victim == Victim::ApiServer && matches!(outcome, Some(Outcome::Succeeded | Outcome::RolledBack)) {
+            // If the new lease has expired, the topology manager can unfence the primary only after the run.
+            wait_for_writer(stack, true).await?;
+        }
         fixture.check_allowed_outcome(&run).await?;
     }
     stack.wait_for_writes(&ledger, 10, RECOVERY_TIMEOUT).await?;
