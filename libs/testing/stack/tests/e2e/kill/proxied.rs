@@ -97,7 +97,11 @@ async fn run(stack: &Stack, cell: &Cell) -> Result<(), Failure> {
         stack.start(Component::Proxy).await?;
     } else {
         let outcome = run.result.as_ref().map(|result| result.outcome);
-        if victim == Victim::ApiServer && matches!(outcome, Some(Outcome::Succeeded | Outcome::RolledBack)) {
+        let has_new_lease = [KillPoint::Promoting, KillPoint::Publishing, KillPoint::RollingBack].contains(&point);
+        if victim == Victim::ApiServer
+            && has_new_lease
+            && matches!(outcome, Some(Outcome::Succeeded | Outcome::RolledBack))
+        {
             // If the new lease has expired, the topology manager can unfence the primary only after the run.
             wait_for_writer(stack, true).await?;
         }
