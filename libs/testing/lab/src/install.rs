@@ -2,4 +2,5 @@
 
 pub(crate) use bloodraven_server_binaries::{
     ExtractedTree, Part, faketime_library, kube_binaries, mysql_folders, mysql_template, nats_server, run, s3_server,
+    seaweedfs,
 };

@@ -82,7 +82,7 @@ pub use servers::kube::{
     client as kube_client, is_ready as kube_is_ready, make_certificates as make_kube_certificates,
 };
 pub use servers::mysql_setup::{LocalServer, Source, connect};
-pub use servers::s3::S3Node;
+pub use servers::s3::{S3Node, S3Server};
 pub use state::{Account, Credentials, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
 pub use status::{LabStatus, ProcessStatus};
 pub use wait::{TimedOut, Wait, eventually};

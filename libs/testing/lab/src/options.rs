@@ -91,7 +91,7 @@ pub struct LabOptions {
     /// Starts an authoritative name server that accepts signed updates (RFC 2136) for `example.com`.
     pub knot: bool,
     /// Starts an S3 server with one bucket.
-    pub s3: bool,
+    pub s3: Option<crate::S3Server>,
     /// Keeps the lab's files in the cache directory instead of in memory.
     pub on_disk: bool,
     /// Gives each MySQL server a file system of its own, for [`crate::Lab::lose_power`].
@@ -142,7 +142,7 @@ impl Default for LabOptions {
             valkey: false,
             cache: CacheImplementation::default(),
             knot: false,
-            s3: false,
+            s3: None,
             on_disk: false,
             power_losses: false,
             sites: vec![

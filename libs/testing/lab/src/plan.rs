@@ -69,8 +69,8 @@ pub(crate) fn plan(dir: &Path, options: &LabOptions, credentials: Credentials) -
         state.kube = Some(node);
         state.processes.extend(specs);
     }
-    if options.s3 {
-        let (node, spec) = s3::plan(dir, &mut ports)?;
+    if let Some(server) = options.s3 {
+        let (node, spec) = s3::plan(server, dir, &mut ports)?;
         state.s3 = Some(node);
         state.processes.push(spec);
     }

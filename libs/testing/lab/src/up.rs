@@ -5,6 +5,7 @@ use crate::install::Part;
 use crate::lab::{Lab, SharedKube};
 use crate::options::{CacheImplementation, LabOptions};
 use crate::process::ProcessId;
+use crate::servers::s3::S3Server;
 
 impl Lab {
     /// Starts the servers selected by `options` and waits until all are ready: replication is running, the first site
@@ -30,7 +31,8 @@ fn check_parts(options: &LabOptions) -> Result<(), LabError> {
         (options.nats, Part::Nats),
         (options.kube, Part::Kube),
         (options.knot, Part::Knot),
-        (options.s3, Part::S3),
+        (options.s3 == Some(S3Server::Minio), Part::S3),
+        (options.s3 == Some(S3Server::Seaweedfs), Part::Seaweedfs),
         (
             options.valkey && options.cache == CacheImplementation::Valkey,
             Part::Valkey,

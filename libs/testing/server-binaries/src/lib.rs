@@ -38,7 +38,7 @@ pub use kube_version::{KUBERNETES_VARIABLE, KubernetesVersion};
 use package_file::PackageFile;
 pub use part::Part;
 pub use progress::{Progress, SilentProgress};
-pub use s3::s3_server;
+pub use s3::{s3_server, seaweedfs};
 pub use template::{mysql_folders, mysql_template};
 
 /// The packages that a bare Debian or Ubuntu needs for building the workspace, for [`install`] and for the tests.
@@ -94,6 +94,7 @@ impl Part {
             | Self::Faketime
             | Self::Helm
             | Self::S3
+            | Self::Seaweedfs
             | Self::Node => {
                 let sums = self.dir().join(SUMS_FILE);
                 (!sums.is_file()).then_some(sums)
@@ -184,7 +185,8 @@ pub fn install_part(part: Part, progress: &dyn Progress) -> Result<(), InstallEr
         Part::Faketime => one_file(&package_file::FAKETIME, faketime_file(), progress)?,
         Part::Kube => kube::install(progress)?,
         Part::Helm => helm::install(progress)?,
-        Part::S3 => s3::install(progress)?,
+        Part::S3 => s3::install_minio(progress)?,
+        Part::Seaweedfs => s3::install_seaweedfs(progress)?,
         Part::Node => node::install(progress)?,
     };
     write_sums(part, &files)?;
@@ -333,7 +335,7 @@ fn is_intact(part: Part) -> bool {
         Part::Kube | Part::Node => kube::is_current(part),
         Part::Nats => nats_file().is_file(),
         Part::Faketime => faketime_file().is_file(),
-        Part::Mysql | Part::Valkey | Part::Knot | Part::Helm | Part::S3 => true,
+        Part::Mysql | Part::Valkey | Part::Knot | Part::Helm | Part::S3 | Part::Seaweedfs => true,
     };
     is_current && part.dir().join(SUMS_FILE).is_file() && run(&part.to_string(), &mut check).is_ok()
 }

@@ -27,13 +27,15 @@ pub enum Part {
     Helm,
     /// MinIO, an S3 server.
     S3,
+    /// A second S3 server.
+    Seaweedfs,
     /// The software of a Kubernetes node.
     Node,
 }
 
 impl Part {
     /// All parts, the fastest to install first.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Nats,
         Self::Mysql,
         Self::Valkey,
@@ -41,12 +43,13 @@ impl Part {
         Self::Faketime,
         Self::Helm,
         Self::S3,
+        Self::Seaweedfs,
         Self::Kube,
         Self::Node,
     ];
 
     /// The parts that tests use: all but the node, which is large and is tested by `cargo xtask cluster test`.
-    pub const TESTED: [Self; 8] = [
+    pub const TESTED: [Self; 9] = [
         Self::Nats,
         Self::Mysql,
         Self::Valkey,
@@ -54,6 +57,7 @@ impl Part {
         Self::Faketime,
         Self::Helm,
         Self::S3,
+        Self::Seaweedfs,
         Self::Kube,
     ];
 
@@ -71,7 +75,14 @@ impl Part {
     pub(crate) fn kubernetes_version(self) -> Result<Option<KubernetesVersion>, InstallError> {
         match self {
             Self::Kube | Self::Node => KubernetesVersion::selected().map(Some),
-            Self::Mysql | Self::Nats | Self::Valkey | Self::Knot | Self::Faketime | Self::Helm | Self::S3 => Ok(None),
+            Self::Mysql
+            | Self::Nats
+            | Self::Valkey
+            | Self::Knot
+            | Self::Faketime
+            | Self::Helm
+            | Self::S3
+            | Self::Seaweedfs => Ok(None),
         }
     }
 }
@@ -87,6 +98,7 @@ impl fmt::Display for Part {
             Self::Faketime => "faketime",
             Self::Helm => "helm",
             Self::S3 => "s3",
+            Self::Seaweedfs => "seaweedfs",
             Self::Node => "node",
         })
     }

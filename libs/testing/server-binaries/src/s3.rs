@@ -1,4 +1,4 @@
-//! Installs MinIO, an S3 server that supports conditional writes.
+//! Installs two S3 servers that support conditional writes.
 
 use std::path::PathBuf;
 
@@ -8,6 +8,7 @@ use crate::part::Part;
 use crate::progress::Progress;
 
 const MINIO_VERSION: &str = "2025.01.20";
+const SEAWEEDFS_VERSION: &str = "4.18";
 
 /// The path of `minio`.
 ///
@@ -19,7 +20,7 @@ pub fn s3_server() -> Result<PathBuf, InstallError> {
 }
 
 /// Downloads the binary and returns the files to checksum.
-pub(crate) fn install(progress: &dyn Progress) -> Result<Vec<PathBuf>, InstallError> {
+pub(crate) fn install_minio(progress: &dyn Progress) -> Result<Vec<PathBuf>, InstallError> {
     let minio = CondaFiles {
         package: "minio-server",
         version: MINIO_VERSION,
@@ -27,4 +28,23 @@ pub(crate) fn install(progress: &dyn Progress) -> Result<Vec<PathBuf>, InstallEr
         target: Part::S3.dir().join("bin"),
     };
     conda::install_files(Part::S3, &[minio], progress)
+}
+
+/// The path of `weed`.
+///
+/// # Errors
+/// `NotInstalled`.
+pub fn seaweedfs() -> Result<PathBuf, InstallError> {
+    Part::Seaweedfs.check()?;
+    Ok(Part::Seaweedfs.dir().join("bin/weed"))
+}
+
+pub(crate) fn install_seaweedfs(progress: &dyn Progress) -> Result<Vec<PathBuf>, InstallError> {
+    let weed = CondaFiles {
+        package: "seaweedfs",
+        version: SEAWEEDFS_VERSION,
+        files: &["bin/weed"],
+        target: Part::Seaweedfs.dir().join("bin"),
+    };
+    conda::install_files(Part::Seaweedfs, &[weed], progress)
 }

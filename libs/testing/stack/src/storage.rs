@@ -5,8 +5,10 @@ use std::path::PathBuf;
 /// Where a stack keeps its backups.
 #[derive(Clone, Debug)]
 pub enum Storage {
-    /// The lab's S3 server.
+    /// MinIO.
     S3,
+    /// A second implementation of S3.
+    Seaweedfs,
     /// A directory, in which a test can damage objects.
     Directory,
     /// The archive of another stack, which must outlive this one.

@@ -90,7 +90,7 @@ pub struct Generated {
 pub enum Lab {
     /// Download the server binaries into the cache directory.
     Install {
-        /// `mysql`, `nats`, `kube`, `valkey`, `knot`, `faketime`, `helm`, `s3`, `node`. Default: all of them.
+        /// `mysql`, `nats`, `kube`, `valkey`, `knot`, `faketime`, `helm`, `s3`, `seaweedfs`, `node`. Default: all of them.
         parts: Vec<Part>,
     },
     /// Start a lab in the background: three MySQL sites, three NATS servers and an API server with our manifests.

@@ -5,6 +5,7 @@ mod operations;
 
 use std::path::PathBuf;
 
+use bloodraven_lab::S3Server;
 pub use extract::{Extraction, PlainServer};
 use serde_json::json;
 
@@ -26,7 +27,11 @@ impl StackOptions {
     pub fn with_backup(mut self, storage: Storage) -> Self {
         self.programs.push(Component::Backup);
         self.lab.performance_schema = true;
-        self.lab.s3 = matches!(storage, Storage::S3);
+        self.lab.s3 = match storage {
+            Storage::S3 => Some(S3Server::Minio),
+            Storage::Seaweedfs => Some(S3Server::Seaweedfs),
+            Storage::Directory | Storage::Existing(_) => None,
+        };
         self.storage = Some(storage);
         self
     }
@@ -73,7 +78,7 @@ impl Stack {
         let (url, server) = match storage {
             Storage::Existing(archive) => return Ok(archive.clone()),
             Storage::Directory => (format!("file://{}", self.dir.join("bucket").display()), None),
-            Storage::S3 => {
+            Storage::S3 | Storage::Seaweedfs => {
                 let server = self.lab.s3()?;
                 (
                     format!("s3://{}/{}", server.bucket, self.key.name),

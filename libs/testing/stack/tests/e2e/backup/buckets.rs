@@ -14,7 +14,17 @@ const VERSIONING: &str = "<VersioningConfiguration><Status>Enabled</Status></Ver
 /// After versioning is enabled, a restore and a backup each outlast an outage of the bucket, and `list` shows the result.
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_outlast_an_outage_of_a_versioned_bucket() -> TestResult {
-    let stack = start(options("bucket-outage").with_backup(Storage::S3)).await?;
+    Box::pin(outlast_outages("bucket-outage", Storage::S3)).await
+}
+
+/// A restore and a backup also outlast those outages on a second implementation of S3.
+#[tokio::test(flavor = "multi_thread")]
+async fn operations_outlast_an_outage_of_seaweedfs() -> TestResult {
+    Box::pin(outlast_outages("bucket-seaweedfs", Storage::Seaweedfs)).await
+}
+
+async fn outlast_outages(name: &str, storage: Storage) -> TestResult {
+    let stack = start(options(name).with_backup(storage)).await?;
     send_to_bucket(&stack, "versioning=", &["--request", "PUT", "--data", VERSIONING]).await?;
     insert(&stack, IAD, 5).await?;
     let request = make_mistake(&stack, IAD, "DELETE FROM app.orders").await?;
