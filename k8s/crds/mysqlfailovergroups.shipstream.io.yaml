@@ -2564,7 +2564,7 @@ spec:
                     minimum: 0
                     type: integer
                   automaticRetries:
-                    description: "Set if `spec.replication.rejoin` started the reclone: how many such reclones had failed in a row before it."
+                    description: "Set if `spec.replication.rejoin` or a restore started the reclone: how many such reclones had failed in a row before it."
                     format: int64
                     minimum: 0
                     type: integer
@@ -2689,6 +2689,25 @@ spec:
                     description: When the restore released its claim.
                     format: date-time
                     type: string
+                  deferred:
+                    description: >-
+                      The sites that are still to be recloned. Until `completionTime`, all sites that
+                      could be, best acknowledger first.
+                    items:
+                      description: A site that gets the restored data after writes have resumed.
+                      properties:
+                        serverUUID:
+                          description: The server whose data the restore may discard.
+                          format: uuid
+                          type: string
+                        site:
+                          description: The site.
+                          type: string
+                      required:
+                      - serverUUID
+                      - site
+                      type: object
+                    type: array
                   epoch:
                     description: The epoch of the restore's claim.
                     format: int64

@@ -63,6 +63,8 @@ pub(crate) enum SourceChange<'a> {
     Address { host: &'a Host, port: u16 },
     /// Set the replication delay, in seconds.
     Delay(u64),
+    /// Only these TLS options.
+    Tls(&'a str),
 }
 
 impl Statement {
@@ -114,6 +116,7 @@ impl Statement {
         const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
         match change {
             SourceChange::Delay(seconds) => Self::mutating(format!("{CHANGE_SOURCE} SOURCE_DELAY={seconds}")),
+            SourceChange::Tls(options) => Self::mutating(format!("{CHANGE_SOURCE} {options}")),
             SourceChange::Address { host, port } => Self::mutating(format!(
                 "{CHANGE_SOURCE} SOURCE_HOST={}, SOURCE_PORT={port}",
                 quoted(host.as_str())

@@ -86,7 +86,7 @@ pub struct Reclone {
     /// Whether the clone finished without the rows of some tables, which the message names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
-    /// Set if `spec.replication.rejoin` started the reclone: how many such reclones had failed in a row before it.
+    /// Set if `spec.replication.rejoin` or a restore started the reclone: how many such reclones had failed in a row before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic_retries: Option<u32>,
     /// A human-readable message.

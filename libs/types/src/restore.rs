@@ -28,6 +28,21 @@ pub struct Restore {
     /// The replication settings that the replicas get back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<SavedChannel>,
+    /// The sites that are still to be recloned. Until `completionTime`, all sites that could be, best acknowledger first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deferred: Vec<DeferredSite>,
+}
+
+/// A site that gets the restored data after writes have resumed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct DeferredSite {
+    /// The site.
+    pub site: SiteName,
+    /// The server whose data the restore may discard.
+    #[serde(rename = "serverUUID")]
+    pub server_uuid: ServerUuid,
 }
 
 /// The replication settings of a site, which a clone discards.
@@ -53,7 +68,15 @@ impl Restore {
             completion_time: None,
             reserved_gtid: None,
             channels,
+            deferred: Vec::new(),
         }
+    }
+}
+
+impl DeferredSite {
+    /// This server of the site.
+    pub const fn new(site: SiteName, server_uuid: ServerUuid) -> Self {
+        Self { site, server_uuid }
     }
 }
 

@@ -65,7 +65,7 @@ pub(crate) fn best_site(group: &Group) -> Option<&SiteName> {
         SiteRole::PrimaryCandidate => awaits_confirmation(group, &site.name),
         SiteRole::ReadOnly => false,
     });
-    let ranked = sites.filter_map(|site| {
+    let ranked = sites.filter(|site| is_restored(group, &site.name)).filter_map(|site| {
         let status = fitness::status_of(group, &site.name).filter(|status| status.state == SiteState::ReadOnly)?;
         let executed = status
             .gtid_executed
@@ -79,6 +79,10 @@ pub(crate) fn best_site(group: &Group) -> Option<&SiteName> {
         Some((rank, &site.name))
     });
     ranked.max_by_key(|(rank, _)| *rank).map(|(_, site)| site)
+}
+
+fn is_restored(group: &Group, site: &SiteName) -> bool {
+    !fitness::has_problem(&fitness::recorded_problems(group, site), fitness::code::NOT_RESTORED)
 }
 
 /// Whether the site is a candidate already, and the failover waits for the consent of the lost ones.
@@ -121,6 +125,10 @@ pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
     ensure!(
         !restore::is_replacing_data(group),
         "a restore is replacing the sites' data"
+    );
+    ensure!(
+        is_restored(group, site),
+        "{site} lacks the restored data; bring a restored site back, or pause the lost ones and restore again"
     );
     ensure!(
         group.spec.write_lease.enabled || group.annotation(EMERGENCY_WITHOUT_LEASE) == Some("true"),

@@ -17,6 +17,7 @@ pub(crate) async fn apply(server: &mut Locked<impl DatabaseSession>, changes: &[
                 server.change_source_discarding(&address(source), expendable).await
             }
             Change::SetDelay(seconds) => server.set_source_delay(*seconds).await,
+            Change::SetTls(tls) => server.set_channel_tls(tls).await,
             Change::Detach => server.detach_and_observe().await.map(drop),
             Change::Acknowledge(is_enabled) => server.set_semi_sync_replica(*is_enabled).await,
             Change::RequireAcknowledgements(count) => server.require_semi_sync_acks(*count).await,

@@ -24,7 +24,7 @@ pub trait Attempt: Sync {
     /// The UUID of the restore's marker, which is the same for all of its attempts.
     fn marker(&self) -> ServerUuid;
 
-    /// Connects to a site. A new channel gets the TLS settings of the site's saved one.
+    /// Connects to a site.
     fn open(&self, group: &Group, site: &SiteSpec)
     -> impl Future<Output = Result<Session<Self>, DatabaseError>> + Send;
 

@@ -53,6 +53,9 @@ pub trait Backup<A: Attempt>: Sync {
     /// Has the site begin a clone that stores nothing. Returns false if it is busy with another clone.
     fn rehearse(&self, donor: &mut Self::Donor, site: &Site<'_, A>) -> impl Future<Output = Result<bool>> + Send;
 
+    /// Whether sites may get the copy's data from each other, after writes have resumed.
+    fn allows_reclones(&self, donor: &Self::Donor, sites: &[Site<'_, A>]) -> impl Future<Output = Result<bool>> + Send;
+
     /// Gives the copy the group's current accounts.
     fn adopt(&self, donor: &mut Self::Donor, accounts: Self::Accounts) -> impl Future<Output = Result<()>> + Send;
 

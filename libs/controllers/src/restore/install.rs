@@ -5,25 +5,25 @@ use std::time::Duration;
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::repair::reclone;
-use bloodraven_failover::restore::{self, record};
+use bloodraven_failover::restore::{self, deferred, record};
 use bloodraven_failover::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
+use bloodraven_types::SiteState;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{SiteName, SiteState};
 
 use super::attempt::Attempt;
 use super::backup::Backup;
 use super::error::{RestoreError, Result};
 use super::site::Site;
-use super::{claim, cloning, preflight};
+use super::{claim, cloning, preflight, reclones};
 use crate::common::time::timeout;
 
 /// How long the topology manager may take to report a change.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(90);
 /// Long enough for a sidecar to restart, or for an emergency failover.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -33,7 +33,7 @@ struct Installation<'a, A, B> {
     marker: GtidSet,
 }
 
-/// Gives the group the backup's data, and waits until it accepts writes.
+/// Gives the group the backup's data, and waits until it accepts writes and every site has that data.
 ///
 /// # Errors
 /// With the cause. If the restore still holds the claim then, it must be attempted again.
@@ -51,7 +51,9 @@ pub async fn install<A: Attempt>(attempt: &A, backup: &impl Backup<A>) -> Result
         claim::release_if_unchanged(attempt).await?;
         return Err(error);
     }
-    installation.wait_for_writer().await
+    installation.wait_for_writer().await?;
+    installation.wait_for_replicas().await;
+    Ok(())
 }
 
 /// The primary's transactions or, if its data is lost or out of reach, those of all other sites.
@@ -85,6 +87,16 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         self.backup.transactions().union(&self.purged(group))
     }
 
+    /// Whether writes must wait for this site's clone.
+    fn needs_clone(&self, group: &Group, site: &Site<'_, A>) -> bool {
+        site.seen.executed != self.expected(group) && !self.can_defer(group, site)
+    }
+
+    /// A site with the marker would not be recloned.
+    fn can_defer(&self, group: &Group, site: &Site<'_, A>) -> bool {
+        deferred::dispensable(group).contains(&site.name()) && !site.seen.executed.contains(&self.marker)
+    }
+
     async fn replace_data(&self) -> Result<()> {
         let Self { attempt, backup, .. } = *self;
         attempt.begin_step("Preflight", "checking the sites and the archive");
@@ -96,8 +108,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         backup.check_ownership().await?;
         let group = attempt.read_group().await?;
         let mut sites = preflight::check_sites(attempt, backup, &group).await?;
-        let expected = self.expected(&group);
-        if sites.iter().any(|site| site.seen.executed != expected) {
+        if sites.iter().any(|site| self.needs_clone(&group, site)) {
             preflight::read_accounts(backup, &group, &mut sites).await?;
             let needs_guard = preflight::needs_guard(&group, &mut sites).await?;
             if restore::unfinished(&group).is_none() {
@@ -130,6 +141,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         attempt.begin_step("Fencing", "stopping writes");
         let group = claim::read(attempt).await?;
         let mut sites = preflight::check_sites(attempt, backup, &group).await?;
+        let allows_reclones = backup.allows_reclones(donor, &sites).await?;
         if let Some(writer) = sites
             .iter()
             .find(|site| site.seen.serves_writes() && primary::last_known(&group) == Some(site.name()))
@@ -142,8 +154,12 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         let mut channels = Vec::new();
         for site in &mut sites {
             site.fence().await?;
-            channels.extend(site.read_channel().await?);
+            // The reclone after an earlier restore may not have given the site its channel back yet.
+            let saved = restore::saved_channel(&group, site.name()).cloned();
+            channels.extend(saved.or(site.read_channel().await?));
         }
+        let deferrable = sites.iter().filter(|_| allows_reclones).map(Site::to_deferred);
+        let deferrable = deferred::rank(&group, deferrable.collect(), &channels);
         let paused = self.fence_paused_sites(&group).await;
         record::check_writer_stopped(&group, |name| {
             sites.iter().chain(&paused).any(|site| site.name() == name)
@@ -168,7 +184,15 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         }
         let now = attempt.clock().now();
         let begun = attempt.update_status(|group, status| {
-            record::begin(group, status, self.attempt.marker(), &channels, &reserved, now)
+            record::begin(
+                group,
+                status,
+                self.attempt.marker(),
+                &channels,
+                &deferrable,
+                &reserved,
+                now,
+            )
         });
         let begun = begun.await?;
         if restore::unfinished(&begun).is_none() {
@@ -215,6 +239,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
             // The most complete copy of the old data is the last to go.
             let next = sites
                 .into_iter()
+                .filter(|site| self.needs_clone(&group, site))
                 .min_by_key(|site| primary::last_known(&group) == Some(site.name()));
             let Some(site) = next else { return Ok(()) };
             let name = site.name().clone();
@@ -234,11 +259,16 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         let group = claim::read(attempt).await?;
         let primary = record::choose_primary(&group)?;
         let expected = self.expected(&group);
-        let (mut restored, mut promotion) = (Vec::new(), None);
+        let (mut restored, mut deferred, mut promotion) = (Vec::new(), Vec::new(), None);
         for mut site in Site::open_all(attempt, &group).await? {
             site.fence().await?;
+            if self.can_defer(&group, &site) {
+                site.close().await?;
+                deferred.push(site.to_deferred());
+                continue;
+            }
             if site.seen.executed != expected {
-                return Err(RestoreError::other(format!("\"{}\" is not restored yet", site.name())));
+                return Err(record::Refusal::NotRestored(site.name().clone()).into());
             }
             site.attach(&group, primary).await?;
             if *site.name() == primary.name {
@@ -252,18 +282,20 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         }
         self.fence_paused_sites(&group).await;
         self.wait_for_sites("restored", |site| {
-            site.state == SiteState::ReadOnly && self.has_marker(site)
+            site.state == SiteState::ReadOnly
+                && (self.has_marker(site) || deferred.iter().any(|later| later.site.as_str() == site.name))
         })
         .await?;
 
         attempt.begin_step("Recording", "beginning a new timeline");
         let promotion = promotion.ok_or(record::Refusal::NoPrimary)?;
         let lineage = backup.begin_timeline(&self.purged(&group), promotion).await?;
-        self.warn_about_omissions(&group, &restored);
+        self.warn_about_omissions(&group);
         let result = record::Completion {
             marker: self.attempt.marker(),
             lineage,
             restored,
+            deferred,
             time: attempt.clock().now(),
         };
         attempt
@@ -272,8 +304,13 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
             .map(drop)
     }
 
-    fn warn_about_omissions(&self, group: &Group, restored: &[SiteName]) {
-        for SiteSpec { name, .. } in group.spec.sites.iter().filter(|site| !restored.contains(&site.name)) {
+    fn warn_about_omissions(&self, group: &Group) {
+        for SiteSpec { name, .. } in group
+            .spec
+            .sites
+            .iter()
+            .filter(|site| fitness::is_paused(group, &site.name))
+        {
             self.attempt.warn(format!(
                 "\"{name}\" is paused and was left out; resume it, then run: kubectl bloodraven reclone {} {name} --cold",
                 group.key.name
@@ -309,13 +346,25 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
                 "the data is restored, but the group does not accept writes yet; see `kubectl bloodraven status`",
             ));
         }
+        Ok(())
+    }
+
+    /// A failure here must not fail the restore, which would invite a repetition that discards the new writes.
+    async fn wait_for_replicas(&self) {
+        let attempt = self.attempt;
+        let recloned = reclones::follow(attempt).await.unwrap_or_else(|error| {
+            attempt.warn(format!(
+                "not every site is restored yet: {error}; see `kubectl bloodraven status`"
+            ));
+            Vec::new()
+        });
         let replicating = self.wait_for_sites("replicating", |site| {
-            site.replicating || site.state == SiteState::Writable || !self.has_marker(site)
+            let is_left_out = !self.has_marker(site) && !recloned.contains(&site.name.as_str().into());
+            site.replicating && self.has_marker(site) || site.state == SiteState::Writable || is_left_out
         });
         if let Err(error) = replicating.await {
             attempt.warn(error.to_string());
         }
-        Ok(())
     }
 
     fn has_marker(&self, site: &SiteStatus) -> bool {

@@ -11,7 +11,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::latest::Group;
-use bloodraven_types::restore::SavedChannel;
+use bloodraven_types::restore::{DeferredSite, SavedChannel};
 use bloodraven_types::{SiteName, SiteSpec};
 
 use super::attempt::{Attempt, Session};
@@ -74,6 +74,10 @@ impl<'a, A: Attempt> Site<'a, A> {
     /// The site's name.
     pub const fn name(&self) -> &SiteName {
         &self.address.site
+    }
+
+    pub(super) fn to_deferred(&self) -> DeferredSite {
+        DeferredSite::new(self.name().clone(), self.seen.server_uuid)
     }
 
     pub(super) async fn read_channel(&mut self) -> Result<Option<SavedChannel>> {

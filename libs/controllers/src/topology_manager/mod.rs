@@ -24,5 +24,8 @@ pub fn can_keep_tasks(known: &Group, now: &Group) -> bool {
         tracing::info!(group = %now.key, uid = %now.uid, "group recreated, restarting topology manager");
     }
     // The tasks remember transactions that a restore discards, and would report them as lost.
-    known.uid == now.uid && known.spec == now.spec && known.status.restore == now.status.restore
+    let restore = |group: &Group| {
+        (group.status.restore.as_ref()).map(|restore| (restore.marker, restore.epoch, restore.completion_time))
+    };
+    known.uid == now.uid && known.spec == now.spec && restore(known) == restore(now)
 }

@@ -76,6 +76,8 @@ pub struct Survey {
     pub errant: GtidSet,
     /// Whether the recipient has executed and received no transaction.
     pub is_empty: bool,
+    /// Whether a restore has left it to a reclone to replace the recipient's data.
+    pub is_deferred: bool,
     /// The primary's transactions.
     pub primary: GtidSet,
     /// The possible donors, best first.
@@ -108,6 +110,15 @@ pub fn active_reclone(group: &Group) -> Option<&Reclone> {
         .reclone
         .as_deref()
         .filter(|reclone| !reclone.phase.is_terminal())
+}
+
+/// When a reclone is abandoned. A restore has no time limit, so it shows how long the reclones that complete it may take.
+pub fn deadline(group: &Group, reclone: &Reclone) -> Timestamp {
+    let restore = restore::deferred::server(group, &reclone.site).and(restore::in_effect(group));
+    let needed = restore.and_then(|restore| Some(restore.completion_time?.since(restore.start_time) * 4));
+    reclone
+        .start_time
+        .after(group.spec.clone_timeout.get().max(needed.unwrap_or_default()))
 }
 
 /// Checks a request against the record only.
@@ -286,6 +297,8 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         server_uuid: recipient.server_uuid,
         errant: own,
         is_empty: held.is_empty(),
+        is_deferred: restore::has_missed(group, &held)
+            && restore::deferred::server(group, site) == Some(recipient.server_uuid),
         donors: donors::rank(group, site, answers, primary.server_uuid, &primary_set),
         reservation: Reservation::new(
             group,
@@ -295,7 +308,9 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
             answers,
         ),
         primary: primary_set,
-        delay_seconds: recipient.channels.first().map_or(0, |channel| channel.delay_seconds),
+        delay_seconds: (recipient.channels.first().map(|channel| channel.delay_seconds))
+            .or_else(|| Some(restore::saved_channel(group, site)?.source_delay_seconds))
+            .unwrap_or_default(),
     })
 }
 
@@ -432,9 +447,15 @@ pub fn replication_obstacle(group: &Group, site: &SiteName) -> Option<Convergenc
             .find(|problem| [code::NOT_RESTORED, code::SOURCE_HISTORY_SHRANK].contains(&problem.code.as_str()))?;
         // The status may not show yet that a reclone has replaced the data.
         let is_rejoining = active_reclone(group).is_some_and(|reclone| reclone.site == *site);
+        let (state, reason) =
+            if restore::deferred::awaits_reclone(group, site) && automatic::retry_time(group).is_none() {
+                (ConvergenceState::Pending, ConvergenceReason::Recloning)
+            } else {
+                (ConvergenceState::Blocked, ConvergenceReason::TransactionsPurged)
+            };
         (!is_rejoining).then(|| ConvergenceObstacle {
-            state: ConvergenceState::Blocked,
-            reason: ConvergenceReason::TransactionsPurged,
+            state,
+            reason,
             detail: problem.message.clone(),
         })
     })

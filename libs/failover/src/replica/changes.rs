@@ -2,9 +2,11 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::latest::Group;
+use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{SiteName, SiteSpec};
 
 use crate::durability::{self, AckDuty};
+use crate::restore::saved_channel;
 
 /// The address at which other sites replicate from a site.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub enum Change {
     SetSource(Endpoint, GtidSet),
     /// Stops the applier and sets `SOURCE_DELAY`.
     SetDelay(u64),
+    /// Replaces the configured TLS settings of a channel that has never been started.
+    SetTls(ChannelTls),
     /// Removes a channel that has applied everything.
     Detach,
     /// Sets the replica side of semi-sync, from the receiver's next connection on.
@@ -61,12 +65,18 @@ pub(super) fn acknowledge_if_listed(group: &Group, site: &SiteName) -> Option<Ch
     (is_acker && durability::is_listed_acker(group, site)).then_some(Change::Acknowledge(true))
 }
 
+fn create_channel(group: &Group, site: &SiteName, source: &SiteSpec) -> Vec<Change> {
+    let mut changes = vec![Change::SetSource(source.into(), GtidSet::new())];
+    changes.extend(saved_channel(group, site).map(|saved| Change::SetTls(saved.tls.clone())));
+    changes
+}
+
 /// Starts both threads, after creating a channel if there is a `new_source`.
 ///
 /// No site acknowledges the applier's commits, so the source side of semi-sync is disabled. That takes a second, so the receiver
 /// is started first.
 pub fn resume(group: &Group, site: &SiteName, new_source: Option<&SiteSpec>) -> Vec<Change> {
-    let mut changes = Vec::from_iter(new_source.map(|source| Change::SetSource(source.into(), GtidSet::new())));
+    let mut changes = new_source.map_or_else(Vec::new, |source| create_channel(group, site, source));
     if durability::wait_count(&group.spec).is_some() {
         changes.extend(acknowledge_if_listed(group, site));
         changes.extend([Change::StartReceiver, Change::StopWaiting]);
@@ -79,9 +89,9 @@ pub fn resume(group: &Group, site: &SiteName, new_source: Option<&SiteSpec>) -> 
 pub fn after_restore(group: &Group, site: &SiteName, primary: &SiteSpec, has_channel: bool) -> Vec<Change> {
     // An earlier attempt may have attached it to another site.
     let mut changes = Vec::from_iter(has_channel.then_some(Change::Detach));
-    let saved = crate::restore::saved_channel(group, site).filter(|_| *site != primary.name);
+    let saved = saved_channel(group, site).filter(|_| *site != primary.name);
     if let Some((spec, saved)) = group.site(site).zip(saved) {
-        changes.push(Change::SetSource(primary.into(), GtidSet::new()));
+        changes.extend(create_channel(group, site, primary));
         if saved.source_delay_seconds > 0 {
             changes.push(Change::SetDelay(saved.source_delay_seconds));
         } else if durability::ack_duty(group, &primary.name, spec) == AckDuty::Acknowledge {

@@ -4,6 +4,7 @@
 //! therefore shows that a site still has the old data. The restored data has one more GTID for that, the marker, which is in
 //! no binary log. Only a clone transfers it, and MySQL refuses a replica or any other reader that lacks it.
 
+pub mod deferred;
 pub mod record;
 
 use crate::view::{primary, recorded};
@@ -28,9 +29,10 @@ pub fn unfinished(group: &Group) -> Option<&Restore> {
     (is_replacing_data(group) && restore.epoch == group.epoch()).then_some(restore)
 }
 
-/// The channel that the site had before the unfinished restore.
+/// The channel that the site had before a restore which is still to give it back.
 pub fn saved_channel<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SavedChannel> {
-    unfinished(group)?.channels.iter().find(|channel| channel.site == *site)
+    let restore = unfinished(group).or_else(|| deferred::server(group, site).and(in_effect(group)))?;
+    restore.channels.iter().find(|channel| channel.site == *site)
 }
 
 /// The restore from which the group's data descends. It no longer applies once an administrator has reset the primary's

@@ -13,7 +13,7 @@ use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord, SiteSpec};
 use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::restore::{Restore, SavedChannel};
+use bloodraven_types::restore::{DeferredSite, Restore, SavedChannel};
 use bloodraven_types::{GroupStatus, Phase, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp};
 
 /// Why a restore cannot go on.
@@ -46,6 +46,9 @@ pub enum Refusal {
     /// The chosen primary is not among the restored sites.
     #[error("the new primary is not restored")]
     NoPrimary,
+    /// The restore cannot leave this site to a reclone.
+    #[error("\"{0}\" is not restored yet")]
+    NotRestored(SiteName),
     /// Another restore has taken over.
     #[error("status.restore describes another restore")]
     Superseded,
@@ -197,6 +200,7 @@ pub fn begin(
     status: &mut GroupStatus,
     marker: ServerUuid,
     channels: &[SavedChannel],
+    deferrable: &[DeferredSite],
     reserved: &GtidSet,
     now: Timestamp,
 ) -> Result<(), Refusal> {
@@ -207,6 +211,7 @@ pub fn begin(
         let channels = earlier.map_or(channels, |earlier| &earlier.channels).to_vec();
         let mut restore = Restore::new(marker, group.epoch(), channels, now);
         restore.reserved_gtid = (!reserved.is_empty()).then(|| reserved.to_string());
+        restore.deferred = deferrable.to_vec();
         status.restore = Some(Box::new(restore));
         (status.reclone, status.reassert) = (None, None);
         // This expires the differences that `verify` has reported.
@@ -229,6 +234,8 @@ pub struct Completion {
     pub lineage: Vec<LineageEntry>,
     /// The sites that have the restored data.
     pub restored: Vec<SiteName>,
+    /// The other sites that take part.
+    pub deferred: Vec<DeferredSite>,
     /// The current time.
     pub time: Timestamp,
 }
@@ -247,7 +254,13 @@ impl Completion {
             .iter()
             .fold(self.time.whole_seconds(), |time, record| time.max(record.time));
         let restore = status.restore.as_mut().filter(|restore| restore.marker == self.marker);
-        restore.ok_or(Refusal::Superseded)?.completion_time = Some(time);
+        let restore = restore.ok_or(Refusal::Superseded)?;
+        // A site that was paused meanwhile may have been the primary or its acknowledger.
+        let dispensable = restore::deferred::dispensable(group);
+        if let Some(needed) = self.deferred.iter().find(|site| !dispensable.contains(&&site.site)) {
+            return Err(Refusal::NotRestored(needed.site.clone()));
+        }
+        (restore.completion_time, restore.deferred) = (Some(time), self.deferred.clone());
         let record = FailoverRecord {
             time,
             target: primary.site.clone(),

@@ -1,6 +1,7 @@
 //! The decisions of a restore, and its changes to the status.
 
 use bloodraven_failover::repair::{reassert, reclone};
+use bloodraven_failover::restore::deferred;
 use bloodraven_failover::restore::record::{
     Completion, begin, check_writer_stopped, choose_primary, participants, take_claim,
 };
@@ -9,8 +10,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{Durability, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::restore::SavedChannel;
-use bloodraven_types::tls::ChannelTls;
+use bloodraven_types::restore::{DeferredSite, SavedChannel};
+use bloodraven_types::tls::{ChannelTls, TlsMode};
 use bloodraven_types::{ServerUuid, Timestamp, annotation};
 use serde_json::{from_value, json};
 use uuid::Uuid;
@@ -44,11 +45,14 @@ fn claimed(mut group: Group) -> Group {
 }
 
 fn begun(mut group: Group, marker: ServerUuid, channels: &[SavedChannel]) -> Group {
+    let sites = participants(&group).map(|site| DeferredSite::new(site.name.clone(), SERVER));
+    let deferrable = deferred::rank(&group, sites.collect(), channels);
     begin(
         &group.clone(),
         &mut group.status,
         marker,
         channels,
+        &deferrable,
         &GtidSet::new(),
         now(),
     )
@@ -65,6 +69,7 @@ fn completed(mut group: Group) -> Group {
         marker: MARKER,
         lineage: vec![LineageEntry::new("iad".into(), SERVER, restored_set())],
         restored: participants(&group).map(|site| site.name.clone()).collect(),
+        deferred: Vec::new(),
         time: now(),
     };
     completion.record(&group.clone(), &mut group.status).unwrap();
@@ -166,4 +171,38 @@ fn a_site_without_the_marker_has_no_data() {
     assert!(!durability::possible_ackers(&group, &"iad".into()).contains(&ord));
     group.status.lineage[0].gtid_executed = old.to_string();
     assert!(!reclone::has_no_data(&group, &ord, &old));
+}
+
+/// Writes wait for the primary and its best acknowledger, for a substitute of a paused one, and for channels that a reclone would change.
+#[test]
+fn writes_wait_only_for_the_sites_that_commits_need() {
+    let dispensable = |group: &Group| Vec::from_iter(deferred::dispensable(group).iter().map(|site| site.to_string()));
+    let mut channels =
+        [("iad", 60), ("ord", 0)].map(|(site, delay)| SavedChannel::new(site.into(), delay, ChannelTls::default()));
+    let mut restoring = begun(claimed(group("")), MARKER, &channels);
+    assert_eq!(dispensable(&restoring), ["iad"]);
+    restoring.annotations = group("ord").annotations.clone();
+    assert!(dispensable(&restoring).is_empty());
+    restoring.annotations.clear();
+    restoring.spec.durability = Durability::Async;
+    assert_eq!(dispensable(&restoring), ["ord", "iad"]);
+    channels[0].tls.mode = TlsMode::VerifyIdentity;
+    assert!(dispensable(&begun(claimed(group("")), MARKER, &channels)).is_empty());
+}
+
+/// A restore permits the reclone of only the server that it has seen, and only once.
+#[test]
+fn only_a_deferred_server_is_recloned_without_a_request() {
+    let (mut group, ord) = (completed(begun(claimed(group("")), MARKER, &[])), "ord".into());
+    let problem = json!({ "code": "NotRestored", "message": "", "unfitFor": [] });
+    group.status.sites =
+        from_value(json!([{ "name": "ord", "state": "ReadOnly", "serverUUID": SERVER, "problems": [problem] }]))
+            .unwrap();
+    assert!(!deferred::awaits_reclone(&group, &ord));
+    for server in [MARKER, SERVER] {
+        group.status.restore.as_mut().unwrap().deferred = vec![DeferredSite::new("ord".into(), server)];
+        assert_eq!(deferred::awaits_reclone(&group, &ord), server == SERVER);
+    }
+    deferred::remove(&mut group.status, &ord);
+    assert!(!deferred::awaits_reclone(&group, &ord));
 }

@@ -360,6 +360,10 @@ impl RoleStatements for MysqlSession {
         self.list_sessions_and_unfence(Some(wait_count)).await
     }
 
+    async fn set_channel_tls(&mut self, tls: &ChannelTls) -> Result<(), DatabaseError> {
+        self.set_tls(tls).await
+    }
+
     async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
         self.set_delay(seconds).await
     }

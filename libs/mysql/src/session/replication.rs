@@ -7,6 +7,7 @@ use bloodraven_types::tls::ChannelTls;
 
 use super::MysqlSession;
 use crate::channel_tls;
+use crate::options::ReplicationTls;
 use crate::rows::{self, ResultSets, column};
 use crate::statement::{SourceChange, Statement};
 
@@ -79,6 +80,11 @@ impl MysqlSession {
         };
         self.change_channel(change, &GtidSet::new()).await?;
         self.execute_change("START REPLICA IO_THREAD").await
+    }
+
+    pub(super) async fn set_tls(&self, tls: &ChannelTls) -> Result<(), DatabaseError> {
+        let options = channel_tls::options(&ReplicationTls::configured(tls.clone()), None);
+        self.change_channel(SourceChange::Tls(&options), &GtidSet::new()).await
     }
 
     /// Stops the applier and sets `SOURCE_DELAY`.

@@ -13,6 +13,7 @@ use std::ops::{Deref, DerefMut};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{GuardObservation, ScheduledEvent, ServerObservation};
+use bloodraven_types::tls::ChannelTls;
 
 use super::DatabaseSession;
 use super::address::ReplicationSource;
@@ -181,6 +182,7 @@ impl<S: DatabaseSession> Locked<S> {
         fence_and_read_back() -> FenceReadBack;
         make_writable() -> Vec<ApplicationSession>;
         make_writable_with_acks(wait_count: u32) -> Vec<ApplicationSession>;
+        set_channel_tls(tls: &ChannelTls) -> ();
         set_source_delay(seconds: u64) -> ();
         require_semi_sync_acks(wait_count: u32) -> ();
         set_semi_sync_source(enabled: bool) -> ();

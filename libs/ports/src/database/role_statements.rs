@@ -2,6 +2,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::{GuardObservation, ScheduledEvent, ServerObservation};
+use bloodraven_types::tls::ChannelTls;
 
 use super::address::ReplicationSource;
 use super::error::DatabaseError;
@@ -51,6 +52,9 @@ pub trait RoleStatements: Send {
             self.make_writable().await
         }
     }
+
+    /// Replaces the TLS settings of a channel whose receiver is stopped.
+    fn set_channel_tls(&mut self, tls: &ChannelTls) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Stops the applier and sets `SOURCE_DELAY`.
     fn set_source_delay(&mut self, seconds: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;

@@ -94,6 +94,21 @@ impl Server {
         Ok(())
     }
 
+    /// Simulated channels have no TLS settings, but the statement has the conditions of any change to a receiver.
+    pub(crate) fn set_channel_tls(&mut self) -> Result<(), Refusal> {
+        if self.channels.iter().any(|channel| channel.io_started) {
+            return Err((
+                3021,
+                "This operation cannot be performed with a running replica io thread",
+            ));
+        }
+        self.check_relay_log(&GtidSet::new())?;
+        for channel in self.channels.iter_mut().filter(|channel| !channel.keeps_relay_log()) {
+            channel.lose_relay_log();
+        }
+        Ok(())
+    }
+
     pub(crate) fn set_source_delay(&mut self, delay: Duration) -> Result<(), Refusal> {
         self.stop_appliers();
         self.check_relay_log(&GtidSet::new())?;

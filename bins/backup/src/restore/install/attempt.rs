@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::restore::{Attempt, RestoreError};
 use bloodraven_failover::restore::record::Refusal;
-use bloodraven_failover::restore::saved_channel;
 use bloodraven_kubernetes::KubernetesStore;
-use bloodraven_mysql::{MysqlDatabase, MysqlOptions, MysqlSession, ReplicationTls};
+use bloodraven_mysql::{MysqlDatabase, MysqlOptions, MysqlSession};
 use bloodraven_ports::{Database as _, DatabaseError, ServerAddress};
 use bloodraven_service::SystemClock;
 use bloodraven_types::latest::Group;
@@ -48,16 +47,12 @@ impl Attempt for Task {
     }
 
     async fn open(&self, group: &Group, site: &SiteSpec) -> Result<MysqlSession, DatabaseError> {
-        let mut options = options(self);
-        if let Some(channel) = saved_channel(group, &site.name) {
-            options.replication_tls = ReplicationTls::configured(channel.tls.clone());
-        }
         let mut address = ServerAddress::administrative(group, site);
         // The group's accounts are in this process's configuration. The group mark is still checked.
         if let Some(access) = &mut address.group {
             Arc::make_mut(access).credentials = None;
         }
-        Box::pin(MysqlDatabase::new(options).open(&address)).await
+        Box::pin(MysqlDatabase::new(options(self)).open(&address)).await
     }
 
     async fn read_group(&self) -> Result<Group> {

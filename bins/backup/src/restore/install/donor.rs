@@ -45,6 +45,8 @@ const TOO_MANY_CLONES: u16 = 3634;
 
 pub(crate) struct Donor {
     pub(super) size: CloneSize,
+    /// Whether a table could not be converted to InnoDB, for which a reclone would be refused.
+    pub(super) has_other_engines: bool,
     scratch: Scratch,
     /// The sites cannot verify this server's certificate, so they log in with a password that is valid nowhere else.
     pub(super) login: OutsideDonor,
@@ -122,6 +124,7 @@ impl Donor {
         };
         Ok(Self {
             size: CloneSize::read(&mut scratch.session, file_bytes).await?,
+            has_other_engines: !Table::list_uncloned(&mut scratch.session).await?.is_empty(),
             scratch,
             login,
         })
@@ -227,6 +230,21 @@ impl Donor {
             Ok(_) => bail!("it reports a clone into /dev/null"),
         }
     }
+}
+
+/// Whether the sites agree in what a clone compares. Unlike the copy, a site is not adapted to its recipient.
+pub(super) async fn are_alike(sites: &[Site<'_>]) -> Result<bool> {
+    let compared = &format!(
+        "(SELECT CONCAT_WS(' ', @@GLOBAL.{}, SUM(CRC32(plugin_name))) FROM information_schema.plugins WHERE plugin_status = 'ACTIVE')",
+        COMPARED_SETTINGS.join(", @@GLOBAL.")
+    );
+    let reads = sites
+        .iter()
+        .map(|site| async move { sql::value::<String>(&mut site::connect(site).await?, compared).await });
+    let values = timeout(STATEMENT_TIMEOUT, futures::future::try_join_all(reads))
+        .await
+        .context("a site does not respond")??;
+    Ok(values.iter().all(|value| Some(value) == values.first()))
 }
 
 /// `clone_valid_donor_list` takes no IPv6 address, so the sites get the name that the cluster's DNS has for that pod.

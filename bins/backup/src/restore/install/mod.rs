@@ -133,6 +133,12 @@ impl Backup<Task> for PlannedBackup<'_> {
         on_donor(donor.rehearse(site)).await
     }
 
+    async fn allows_reclones(&self, donor: &Donor, sites: &[Site<'_>]) -> Result<bool> {
+        // Data from another archive has no base backup in this one until the restore has ended.
+        let is_archived = self.source.url() == self.task.clients.bucket.url();
+        Ok(is_archived && !donor.has_other_engines && donor::are_alike(sites).await.map_err(failure)?)
+    }
+
     async fn adopt(&self, donor: &mut Donor, accounts: Accounts) -> Result<()> {
         on_donor(donor.adopt(self.task, &accounts)).await
     }

@@ -18,6 +18,7 @@ mod evidence;
 mod reservation;
 
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
+use bloodraven_failover::restore::deferred;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, GroupStore, Ports};
 use bloodraven_types::enums::ReclonePhase;
@@ -65,7 +66,7 @@ pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str
     if primary::may_be(&group, &reclone.site) {
         return complete_as_primary(ctx, &group, site, reclone).await;
     }
-    let overdue = ctx.clock.now() >= reclone.start_time.after(group.spec.clone_timeout.get());
+    let overdue = ctx.clock.now() >= rule::deadline(&group, &reclone);
     let progress = match reclone.phase {
         ReclonePhase::Preparing if overdue => {
             return fail_reclone(
@@ -134,6 +135,10 @@ async fn write_reclone_status<P: Ports>(
     reclone: Reclone,
 ) -> Result<Group, Blocked> {
     let mut status = group.status.clone();
+    let was_cloned = rule::active_reclone(group).is_some_and(|before| before.phase == ReclonePhase::Rejoining);
+    if was_cloned || reclone.incomplete || reclone.phase == ReclonePhase::Succeeded {
+        deferred::remove(&mut status, &reclone.site);
+    }
     status.reclone = Some(Box::new(reclone));
     Ok(ctx.store.write_status(group, &status).await?)
 }

@@ -20,10 +20,18 @@ use crate::restore;
 impl Site {
     /// An empty server has no earlier data, and is cloned like any other new server.
     pub(super) fn check_restored(&self, group: &Group, name: &SiteName) -> Option<SiteProblem> {
-        let (restore, executed) = (restore::in_effect(group)?, &self.sample.as_ref()?.executed);
+        let (
+            restore,
+            Sample {
+                executed, server_uuid, ..
+            },
+        ) = (restore::in_effect(group)?, self.sample.as_ref()?);
         let message = match restore.completion_time {
             _ if !restore::has_missed(group, executed) => return None,
             None => "a restore is replacing its data".to_owned(),
+            Some(time) if restore::deferred::server(group, name) == Some(*server_uuid) => {
+                format!("it gets the data that was restored at {time} from an automatic reclone")
+            }
             Some(_) if executed.is_empty() => return None,
             Some(time) => format!(
                 "it lacks the data that was restored at {time}; replace its data: kubectl bloodraven reclone {} {name} --cold",

@@ -1,4 +1,4 @@
-//! The reclones that `spec.replication.rejoin: Automatic` requests. They are derived from the status, so any number of sites can
+//! The reclones that `spec.replication.rejoin: Automatic` or a restore requests. They are derived from the status, so any number of sites can
 //! wait for their turn, and they pass the same checks as an administrator's request.
 
 use std::time::Duration;
@@ -17,6 +17,7 @@ use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluat
 use crate::ownership::claim;
 use crate::repair::rejoin::is_automatic;
 use crate::repair::tail::{self, Doubt};
+use crate::restore::deferred;
 use crate::view::{primary, recorded};
 use crate::{durability, fitness};
 
@@ -56,8 +57,10 @@ enum Obstacle {
 /// The next request that could begin, apart from the backoff. Candidates go first, and the site that has just failed goes last.
 pub fn next_request(group: &Group, owner: &str) -> Option<RecloneRequest> {
     let failed = last_failure(group).map(|reclone| &reclone.site);
-    let sites = group.spec.sites.iter().filter(|_| is_automatic(group));
-    sites
+    group
+        .spec
+        .sites
+        .iter()
         .filter_map(|site| Some((site.role, request_for(group, &site.name)?)))
         .filter(|(_, request)| check_request(group, request, owner).is_ok_and(|may_begin| may_begin))
         .min_by_key(|(role, request)| (Some(&request.site) == failed, *role != SiteRole::PrimaryCandidate))
@@ -67,7 +70,7 @@ pub fn next_request(group: &Group, owner: &str) -> Option<RecloneRequest> {
 /// Why the policy does not reclone a site that needs it now, and the command that does. `None` if the reclone is only
 /// waiting for its turn.
 pub fn explain_inaction(group: &Group, site: &SiteName) -> Option<String> {
-    let request = request_for(group, site).filter(|_| is_automatic(group))?;
+    let request = request_for(group, site)?;
     let why = match check_request(group, &request, "") {
         Err(obstacle) => obstacle.to_string(),
         Ok(_) => {
@@ -136,7 +139,9 @@ fn has_transactions(status: &SiteStatus) -> bool {
 /// Creates the record of an automatic reclone, unless the live responses contradict the status.
 pub fn new_reclone(group: &Group, request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Option<Reclone> {
     let failed = last_failure(group);
-    (survey.is_empty || may_discard(group, &request.site, &survey.errant)).then(|| Reclone {
+    (survey.is_deferred
+        || is_automatic(group) && (survey.is_empty || may_discard(group, &request.site, &survey.errant)))
+    .then(|| Reclone {
         automatic_retries: Some(count_retries(group)),
         // The donor shows that an earlier clone has dropped the site's data.
         donor: failed
@@ -178,6 +183,9 @@ fn count_retries(group: &Group) -> u32 {
 /// # Errors
 /// If the site has data that only an administrator may discard.
 pub fn check_evidence(group: &Group, site: &SiteName, survey: &Survey, tables: &Inventories) -> Result<(), DataLoss> {
+    if survey.is_deferred {
+        return Ok(());
+    }
     let has_no_tables = tables
         .get(site)
         .is_some_and(|own| own.innodb.is_empty() && own.uncloneable.is_empty());
@@ -215,8 +223,12 @@ pub fn has_given_up(reclone: &Reclone, now: Timestamp) -> bool {
     reclone.automatic_retries.is_some() && (is_stuck || reclone.attempts >= MAX_ATTEMPTS)
 }
 
-/// The request that the site needs, whether or not the policy may make it.
+/// The automatic request that the site needs, whether or not its data may be discarded.
 fn request_for(group: &Group, site: &SiteName) -> Option<RecloneRequest> {
+    let is_deferred = deferred::awaits_reclone(group, site);
+    if !is_deferred && !is_automatic(group) {
+        return None;
+    }
     let status = fitness::status_of(group, site).filter(|status| status.state == SiteState::ReadOnly)?;
     let is_new = || {
         status.source_host.is_none()
@@ -227,7 +239,7 @@ fn request_for(group: &Group, site: &SiteName) -> Option<RecloneRequest> {
     };
     let consent = match &status.divergent_gtid {
         Some(errant) => RecloneConsent::GtidPrefix(gtid_prefix(errant).to_owned()),
-        None if status.recovery_state == Some(RecoveryState::NeedsReclone) || is_new() => {
+        None if is_deferred || status.recovery_state == Some(RecoveryState::NeedsReclone) || is_new() => {
             RecloneConsent::Group(group.key.name.clone())
         }
         None => return None,
@@ -246,6 +258,7 @@ fn check_request(group: &Group, request: &RecloneRequest, owner: &str) -> Result
         return Ok(false);
     };
     match recorded::divergent(status) {
+        _ if deferred::awaits_reclone(group, site) => {}
         Some(Ok(errant)) => check_disposable(group, site, &errant)?,
         None if status.gtid_executed.as_ref().is_some_and(String::is_empty) => {}
         Some(Err(_)) | None => return Err(Obstacle::HasData),

@@ -385,6 +385,16 @@ impl RoleStatements for SimSession {
         Ok(readers.unwrap_or_default())
     }
 
+    async fn set_channel_tls(&mut self, _: &ChannelTls) -> Result<(), DatabaseError> {
+        let outcome = self.inspect(|server, _| server.set_channel_tls()).await?;
+        outcome.map_err(|(code, detail)| DatabaseError::Refused {
+            site: self.site.clone(),
+            statement: "CHANGE REPLICATION SOURCE TO SOURCE_SSL".to_owned(),
+            code,
+            detail: detail.to_owned(),
+        })
+    }
+
     async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
         let outcome = self
             .inspect(|server, _| server.set_source_delay(Duration::from_secs(seconds)))

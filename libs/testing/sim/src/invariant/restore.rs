@@ -1,7 +1,7 @@
 //! The invariants of a restore.
 
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::restore::{self, record};
+use bloodraven_failover::restore::{self, deferred, record};
 use bloodraven_types::SiteName;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
@@ -52,7 +52,8 @@ impl WorldState {
         }
         let backup = self.restore.backup.as_ref().map(|backup| backup.contents);
         let is_completion = restore::unfinished(before).is_some() && restore::unfinished(after).is_none();
-        if is_completion && self.participants().iter().any(|server| Some(server.contents) != backup) {
+        let mut restored = record::participants(after).filter(|site| deferred::server(after, &site.name).is_none());
+        if is_completion && restored.any(|site| self.servers.get(&site.name).map(|server| server.contents) != backup) {
             self.record_violation(
                 Invariant::RestoredData,
                 "a restored site does not have the backup's contents",

@@ -282,6 +282,10 @@ impl Backup<Self> for Worker {
         Ok(site.seen.clone_session.is_none())
     }
 
+    async fn allows_reclones(&self, _: &Box<Server>, _: &[Site<'_, Self>]) -> Result<bool> {
+        Ok(self.world.state().random.chance(900))
+    }
+
     async fn adopt(&self, _: &mut Box<Server>, (): ()) -> Result<()> {
         Ok(())
     }

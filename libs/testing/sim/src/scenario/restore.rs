@@ -19,7 +19,7 @@ pub(super) const RESTORE_AT: Duration = Duration::from_secs(8);
 /// Longer than a restore waits for a group that does not accept writes.
 pub(super) const RESTORE_TIMEOUT: Duration = Duration::from_secs(400);
 
-const STEPS: [&str; 10] = [
+const STEPS: [&str; 11] = [
     "Preflight",
     "Claiming",
     "Fencing",
@@ -30,6 +30,7 @@ const STEPS: [&str; 10] = [
     "Attaching",
     "Recording",
     "Opening",
+    "Recloning",
 ];
 const CHANGES: [Kind; 7] = [
     Kind::AcquireRoleLock,

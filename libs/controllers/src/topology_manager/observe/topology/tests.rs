@@ -261,6 +261,7 @@ fn ongoing_conditions_are_reported() {
         server_uuid: uuid_of(PEER),
         errant: GtidSet::default(),
         is_empty: false,
+        is_deferred: false,
         primary: GtidSet::default(),
         donors: Vec::new(),
     };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey, automatic};
+use bloodraven_failover::restore::deferred;
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
@@ -150,7 +151,7 @@ async fn record_reclone<P: Ports>(
         match taken.await {
             Ok(taken) => {
                 taken.release(ctx, |_| {}).await;
-                let message = request_message(begun);
+                let message = request_message(group, begun);
                 tracing::warn!(group = %group.key, site = %request.site, detail = message, "reclone requested");
                 ctx.store
                     .emit_event(group, EventReason::RecloneRequested, &message)
@@ -173,9 +174,12 @@ fn is_discard_confirmed(request: &RecloneRequest, survey: &Survey) -> bool {
     }
 }
 
-fn request_message(begun: &Reclone) -> String {
+fn request_message(group: &Group, begun: &Reclone) -> String {
     let site = &begun.site;
     match (begun.discarded_transaction_count, &begun.discarded_gtid) {
+        (0, _) if deferred::awaits_reclone(group, site) => {
+            format!("recloning site \"{site}\" to give it the restored data")
+        }
         (0, _) if begun.automatic_retries.is_some() => {
             format!("cloning site \"{site}\" automatically, because it is empty")
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
+use bloodraven_failover::restore::deferred;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ReplicationSource, ServerAddress,
@@ -176,7 +177,7 @@ async fn clone_under_claim<P: Ports>(
     if !survey.reservation.gtids.is_empty() {
         // Once the primary has the reserved GTIDs, only the mark keeps this site from passing as a sound replica.
         let marked = session.prepare_for_clone().await;
-        let fenced = set_fence(&mut session).await;
+        let fenced = set_fence(&group, &mut session).await;
         return Ok(marked.and(fenced).map(|()| RecloneProgress::Waiting)?);
     }
     let begun = Reclone {
@@ -189,7 +190,7 @@ async fn clone_under_claim<P: Ports>(
     };
     let sent = start_clone(ctx, taken, &mut session, begun, &source).await;
     // The error may be the API server's, so a session that still holds the lock does not read the claim again.
-    if sent.is_err() && set_fence(&mut session).await.is_err() {
+    if sent.is_err() && set_fence(&group, &mut session).await.is_err() {
         restore_fence(session.into_session(), &taken.authority(ctx)).await?;
     }
     sent.map(|()| RecloneProgress::CloneStarted(reclone.site.clone()))
@@ -277,8 +278,8 @@ pub(super) async fn restore_fence(
 ) -> Result<(), Blocked> {
     let fenced = async {
         authority.confirm().await?;
-        let (mut session, _) = Locked::acquire(session, authority).await?;
-        set_fence(&mut session).await?;
+        let (mut session, group) = Locked::acquire(session, authority).await?;
+        set_fence(&group, &mut session).await?;
         session.release().await?;
         Ok::<(), Blocked>(())
     };
@@ -291,9 +292,10 @@ pub(super) async fn restore_fence(
     }
 }
 
-async fn set_fence(session: &mut Locked<impl DatabaseSession>) -> Result<(), DatabaseError> {
+async fn set_fence(group: &Group, session: &mut Locked<impl DatabaseSession>) -> Result<(), DatabaseError> {
     session.set_super_read_only().await?;
-    if session.observe().await?.is_fenced() {
+    // A restore has closed the site, so that no client reads the discarded data.
+    if session.observe().await?.is_fenced() && !deferred::awaits_reclone(group, &session.address().site) {
         session.disable_offline_mode().await?;
     }
     Ok(())

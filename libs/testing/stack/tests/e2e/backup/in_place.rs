@@ -235,6 +235,8 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
                 wait_for_commit(&stack, IAD).await?;
                 insert(&stack, IAD, 1).await?;
                 catch_up(&stack, PDX, IAD).await?;
+                // Its reclone does not need the restore's process.
+                wait_for_site(&stack, ORD, "serving reads", |site| site.serves_reads).await?;
                 catch_up(&stack, ORD, IAD).await?;
             }
             _ => {}
@@ -261,6 +263,40 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
             .is_some_and(|backup| backup.archive.timeline == Some(2))
     };
     stack.wait_until("timeline 2", SCENARIO_TIMEOUT, is_second).await?;
+    Ok(stack.down().await?)
+}
+
+/// Under `Async`, writes resume while the replicas lack the restored data. These follow without a request, and keep their TLS settings.
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_do_not_wait_for_the_replicas() -> TestResult {
+    let stack = start(
+        options("restore-early")
+            .with_async()
+            .with_manual_rejoin()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
+    stack.wait_until_archived().await?;
+    insert(&stack, IAD, 5).await?;
+    as_root(&stack, IAD, &[PADDING]).await?;
+    let request = make_mistake(&stack, IAD, "DROP TABLE app.orders").await?;
+    let plain = "STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_SSL = 0; START REPLICA IO_THREAD";
+    as_root(&stack, PDX, &[THROTTLE, plain]).await?;
+    as_root(&stack, ORD, &[plain]).await?;
+    let id = stack.request_restore(OperationKind::Restore, request).await?;
+    wait_for_message(&stack, "\"pdx\": ").await?;
+    insert(&stack, IAD, 1).await?;
+    let group = stack.read_group().await?;
+    for site in [PDX, ORD] {
+        assert!(status(&group, site).is_some_and(|site| !site.serves_reads));
+        assert!(application(&stack, site).await.is_err(), "{site} accepts applications");
+    }
+    as_root(&stack, PDX, &["SET GLOBAL clone_max_data_bandwidth = 0"]).await?;
+    assert_eq!(stack.wait_for_success(&id).await?.warnings, [""; 0]);
+    assert_restored(&stack, &ALL_SITES, 6).await?;
+    for site in [PDX, ORD] {
+        assert_eq!(replica_status(&stack, site, "Source_SSL_Allowed").await?, "No");
+    }
     Ok(stack.down().await?)
 }
 

@@ -1,0 +1,73 @@
+//! Chooses the sites that writes do not wait for. The topology manager reclones them, whatever `spec.replication.rejoin` is.
+
+use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::latest::Group;
+use bloodraven_types::restore::{DeferredSite, SavedChannel};
+use bloodraven_types::{GroupStatus, ServerUuid, SiteName, SiteRole};
+
+use super::record::{choose_primary, participants};
+use crate::{durability, fitness};
+
+/// Orders the sites, best acknowledger first. The order is recorded, because the clones destroy the evidence for it.
+///
+/// Returns none if their channels differ in TLS settings, since a reclone copies its donor's.
+pub fn rank(group: &Group, mut sites: Vec<DeferredSite>, channels: &[SavedChannel]) -> Vec<DeferredSite> {
+    let channels = super::unfinished(group).map_or(channels, |earlier| &earlier.channels);
+    if channels
+        .iter()
+        .zip(channels.iter().skip(1))
+        .any(|(one, next)| one.tls != next.tls)
+    {
+        return Vec::new();
+    }
+    sites.sort_by_key(|DeferredSite { site, .. }| {
+        (
+            !durability::is_acknowledging(group, site),
+            !fitness::is_fit(group, site, SiteJob::Acknowledger),
+            channels
+                .iter()
+                .any(|channel| channel.site == *site && channel.source_delay_seconds > 0),
+            group
+                .site(site)
+                .is_none_or(|site| site.role != SiteRole::PrimaryCandidate),
+        )
+    });
+    sites
+}
+
+/// The sites without which the group of an unfinished restore could commit.
+pub fn dispensable(group: &Group) -> Vec<&SiteName> {
+    let Some((restore, primary)) = super::unfinished(group).zip(choose_primary(group).ok()) else {
+        return Vec::new();
+    };
+    let mut ackers = 0..durability::wait_count(&group.spec).unwrap_or_default();
+    (restore.deferred.iter())
+        .filter_map(|deferred| participants(group).find(|site| site.name == deferred.site))
+        .filter(|site| site.name != primary.name)
+        .filter(|site| !site.role.may_acknowledge() || ackers.next().is_none())
+        .map(|site| &site.name)
+        .collect()
+}
+
+/// The server of this site that a complete restore has left to a reclone, until one has replaced its data and ended.
+pub fn server(group: &Group, site: &SiteName) -> Option<ServerUuid> {
+    let restore = super::in_effect(group).filter(|restore| restore.completion_time.is_some())?;
+    let deferred = restore.deferred.iter().find(|deferred| deferred.site == *site)?;
+    Some(deferred.server_uuid)
+}
+
+/// Whether the status shows that server without the restored data.
+pub fn awaits_reclone(group: &Group, site: &SiteName) -> bool {
+    server(group, site)
+        .zip(fitness::status_of(group, site))
+        .is_some_and(|(server, status)| {
+            status.server_uuid == Some(server) && fitness::has_problem(&status.problems, fitness::code::NOT_RESTORED)
+        })
+}
+
+/// Ends the restore's permission to discard the site's data.
+pub fn remove(status: &mut GroupStatus, site: &SiteName) {
+    if let Some(restore) = &mut status.restore {
+        restore.deferred.retain(|deferred| deferred.site != *site);
+    }
+}
