@@ -1,5 +1,6 @@
 //! Renders sites that are not replicating from the primary, with the next step for each.
 
+use bloodraven_failover::restore::deferred;
 use bloodraven_types::Timestamp;
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
@@ -71,6 +72,11 @@ fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState
                 ),
             )
         }
+        RecoveryState::NeedsReclone if deferred::awaits_reclone(group, &of.as_str().into()) => (
+            "the site lacks the restored data, because a reclone has failed".to_owned(),
+            "remove the cause that the reclone's message names; it is repeated while the group has a primary"
+                .to_owned(),
+        ),
         RecoveryState::NeedsReclone => (
             "the transactions that the site needs are no longer available from any other site".to_owned(),
             format!("kubectl bloodraven reclone {name} {of} --cold"),

@@ -224,7 +224,8 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
     async fn clone_sites(&self, donor: &mut B::Donor) -> Result<()> {
         self.attempt.begin_step("Closing", "disconnecting the applications");
         self.wait_for_sites("out of service", |site| {
-            !site.serves_reads && (self.has_marker(site) || fitness::has_problem(&site.problems, code::NOT_RESTORED))
+            // A site that an earlier attempt has restored and attached may serve reads.
+            self.has_marker(site) || !site.serves_reads && fitness::has_problem(&site.problems, code::NOT_RESTORED)
         })
         .await?;
         loop {
@@ -358,9 +359,13 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
             ));
             Vec::new()
         });
+        attempt.report("waiting for the replicas".to_owned());
         let replicating = self.wait_for_sites("replicating", |site| {
             let is_left_out = !self.has_marker(site) && !recloned.contains(&site.name.as_str().into());
-            site.replicating && self.has_marker(site) || site.state == SiteState::Writable || is_left_out
+            site.replicating && self.has_marker(site)
+                || site.state == SiteState::Writable
+                || is_left_out
+                || site.divergent_gtid.is_some()
         });
         if let Err(error) = replicating.await {
             attempt.warn(error.to_string());

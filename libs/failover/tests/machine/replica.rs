@@ -98,6 +98,7 @@ fn channel_changes(replica: &Replica) -> String {
         | Change::Detach
         | Change::Acknowledge(_)
         | Change::RequireAcknowledgements(_)
+        | Change::SetTls(_)
         | Change::StopWaiting => None,
     }));
     words.dedup();

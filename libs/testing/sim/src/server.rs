@@ -222,11 +222,15 @@ impl Server {
 
     /// Whether a client can write. With a write lease, only applications count, because a fence starts by disconnecting
     /// them.
-    pub(crate) const fn is_client_writable(&self, leased: bool) -> bool {
+    pub(crate) fn is_client_writable(&self, leased: bool) -> bool {
         if leased {
             self.accepts_writes()
         } else {
-            !self.mysqld.variables.super_read_only && !self.is_shut_for_clone()
+            // The end of a failed clone's session admits nobody whom the clone has kept out.
+            let is_shut = self.read_only
+                && self.offline_mode
+                && bloodraven_failover::repair::reclone::has_discarded_data(&self.executed);
+            !(self.super_read_only || is_shut)
         }
     }
 

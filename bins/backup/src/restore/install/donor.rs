@@ -45,7 +45,7 @@ const TOO_MANY_CLONES: u16 = 3634;
 
 pub(crate) struct Donor {
     pub(super) size: CloneSize,
-    /// Whether a table could not be converted to InnoDB, for which a reclone would be refused.
+    /// Whether the applications use tables that are not InnoDB. Their next one would keep any site from being recloned.
     pub(super) has_other_engines: bool,
     scratch: Scratch,
     /// The sites cannot verify this server's certificate, so they log in with a password that is valid nowhere else.
@@ -68,12 +68,16 @@ impl Donor {
             config.donor_port,
         );
         let token_file = task.directory.join("prepared");
+        let engines_file = task.directory.join("other-engines");
         let token = std::fs::read_to_string(BOOT_ID)
             .ok()
             .map(|boot| format!("{marker} {boot}"));
         if token.is_none() || std::fs::read_to_string(&token_file).ok() != token {
             let scope = check::Scope::all(task.accepted_damage()?);
             let mut scratch = rebuild::rebuild(config, source, plan, &scope, &task.directory, &task.progress).await?;
+            if !Table::list_uncloned(&mut scratch.session).await?.is_empty() {
+                std::fs::write(&engines_file, "")?;
+            }
             prepare(task, &mut scratch, marker, needs_guard).await?;
             enable_events(task, &mut scratch.session, &plan.enabled_events).await?;
             scratch.stop().await?;
@@ -124,7 +128,7 @@ impl Donor {
         };
         Ok(Self {
             size: CloneSize::read(&mut scratch.session, file_bytes).await?,
-            has_other_engines: !Table::list_uncloned(&mut scratch.session).await?.is_empty(),
+            has_other_engines: engines_file.try_exists()?,
             scratch,
             login,
         })

@@ -17,6 +17,7 @@ mod ending;
 mod evidence;
 mod reservation;
 
+use bloodraven_failover::fitness::is_paused;
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
 use bloodraven_failover::restore::deferred;
 use bloodraven_failover::view::primary;
@@ -27,7 +28,7 @@ use bloodraven_types::{GroupKey, Reclone, SiteName};
 
 pub use begin::{begin, begin_automatic};
 
-use self::cloning::{attempt, report_progress};
+use self::cloning::{attempt, end_idle_session, report_progress};
 use self::ending::{check_finished_clone, complete_as_primary, complete_when_replicating, end_reclone, fail_reclone};
 use super::Blocked;
 use crate::common::probe;
@@ -67,6 +68,12 @@ pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str
         return complete_as_primary(ctx, &group, site, reclone).await;
     }
     let overdue = ctx.clock.now() >= rule::deadline(&group, &reclone);
+    if !overdue
+        && reclone.phase != ReclonePhase::Rejoining
+        && Box::pin(end_idle_session(ctx, &group, owner, &reclone.site)).await?
+    {
+        return Ok(RecloneProgress::Waiting);
+    }
     let progress = match reclone.phase {
         ReclonePhase::Preparing if overdue => {
             return fail_reclone(
@@ -79,6 +86,14 @@ pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str
             .await;
         }
         ReclonePhase::Preparing => return attempt(ctx, &group, owner, &reclone).await,
+        // The other sites that lack the restored data must not wait for this one.
+        ReclonePhase::Rejoining
+            if is_paused(&group, &reclone.site) && deferred::server(&group, &reclone.site).is_some() =>
+        {
+            let message =
+                "the site was paused after its clone; resume it, and check its replication settings".to_owned();
+            return end_reclone(ctx, &group, reclone, ReclonePhase::Failed, message).await;
+        }
         ReclonePhase::Rejoining => return complete_when_replicating(ctx, &group, owner, reclone, overdue).await,
         ReclonePhase::Cloning => rule::progress(&reclone, &probe::probe_site(ctx, &group, site).await),
         ReclonePhase::Succeeded | ReclonePhase::Failed => return Ok(RecloneProgress::Idle),

@@ -184,7 +184,7 @@ impl Replica {
                 assert!(!std::mem::replace(&mut channel.io_running, true) && channel.sql_running)
             }
             Change::SetSource(..) => assert!(!channel.io_running && !channel.sql_running),
-            Change::SetDelay(_) | Change::Detach | Change::RequireAcknowledgements(_) => {
+            Change::SetDelay(_) | Change::SetTls(_) | Change::Detach | Change::RequireAcknowledgements(_) => {
                 panic!("unexpected {change:?}")
             }
             Change::Acknowledge(_) | Change::StopWaiting => {}

@@ -296,9 +296,15 @@ impl DatabaseSession for SimSession {
         self.inspect(|_, _| Some((0, 0))).await
     }
 
-    /// A simulated clone takes no time.
+    /// A simulated clone takes no time, unless its statement is delayed.
     async fn is_clone_running(&mut self) -> Result<bool, DatabaseError> {
-        self.inspect(|_, _| false).await
+        self.inspect(|server, _| {
+            server
+                .clone_session
+                .and_then(|id| server.sessions.get(&id))
+                .is_some_and(|session| session.pending > 0)
+        })
+        .await
     }
 
     /// Simulated channels are not encrypted.

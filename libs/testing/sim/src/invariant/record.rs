@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::repair::reclone::active_reclone;
+use bloodraven_failover::restore::deferred;
 use bloodraven_failover::status::history;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::latest::Group;
@@ -360,7 +362,20 @@ impl WorldState {
         listed.semi_sync.clone_from(&after.status.semi_sync);
         let enlists = listed == after.status
             && matches!(claim::holder(before), Claim::Other { kind, .. } if kind != ClaimKind::Emergency);
-        let own = enlists || of_repair(before) || claim::holder(before) == Claim::Free;
+        // A reclone records its progress under any claim. An emergency failover may be waiting for that site.
+        let mut advanced = before.status.clone();
+        advanced.reclone.clone_from(&after.status.reclone);
+        if let Some(ended) = after
+            .status
+            .reclone
+            .as_deref()
+            .filter(|reclone| reclone.phase.is_terminal())
+            && before.status.restore != after.status.restore
+        {
+            deferred::remove(&mut advanced, &ended.site);
+        }
+        let advances = active_reclone(before).is_some() && advanced == after.status;
+        let own = enlists || advances || of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
             self.record_violation(
                 Invariant::OneClaim,

@@ -1,6 +1,7 @@
 //! The invariants of a restore.
 
 use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::repair::reclone::automatic;
 use bloodraven_failover::restore::{self, deferred, record};
 use bloodraven_types::SiteName;
 use bloodraven_types::enums::EmergencyPhase;
@@ -122,10 +123,19 @@ impl WorldState {
                     .any(|channel| channel.is_receiving(self.now()) && channel.sql_started)
         };
         let has_succeeded = result == Some(Ok(()));
+        // A pause can keep a reclone from beginning, for example by leaving the primary without an acknowledger.
+        let is_held_up = |server: &Server| {
+            self.participants().len() < group.spec.sites.len()
+                && automatic::next_request(group, "").is_none()
+                && deferred::awaits_reclone(group, &server.site)
+        };
         if restore::is_replacing_data(group) || group.annotation(RESTORE_OPERATION).is_some() {
             self.record_violation(Invariant::Completion, "the restore has not ended");
         } else if (has_succeeded || group.status.restore.is_some())
-            && !self.participants().into_iter().all(|server| self.is_restored(server))
+            && !self
+                .participants()
+                .into_iter()
+                .all(|server| self.is_restored(server) || is_held_up(server))
         {
             self.record_violation(Invariant::RestoredData, "a site that is not paused has the old data");
         } else if must_succeed && !(has_succeeded && self.participants().into_iter().all(is_in_service)) {

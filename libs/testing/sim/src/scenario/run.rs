@@ -260,7 +260,17 @@ async fn drive_restore_scenario(world: &World, script: &Script) {
     world.state().request_restore();
     drive_lease_scenario(world, script).await;
     let end = world.time.now() + RESTORE_TIMEOUT;
-    while world.time.now() < end && world.group().annotation(RESTORE_OPERATION).is_some() {
+    // A reclone that has failed is repeated after the restore has ended.
+    let is_unfinished = || {
+        let group = world.group();
+        group.annotation(RESTORE_OPERATION).is_some()
+            || group
+                .status
+                .restore
+                .as_ref()
+                .is_some_and(|restore| !restore.deferred.is_empty())
+    };
+    while world.time.now() < end && is_unfinished() {
         world.time.sleep(SETTLE_TIME).await;
     }
 }

@@ -101,6 +101,41 @@ async fn read_progress<P: Ports>(
     Ok(progress)
 }
 
+/// A session whose clone has failed or never began keeps its lock until the server notices that the client is gone, which can
+/// take hours.
+async fn find_idle_session<P: Ports>(ctx: &StepContext<P>, address: &ServerAddress) -> Result<Option<u64>, Blocked> {
+    let mut session = ctx.sessions.take_verified(address).await?;
+    let holder = session.observe().await?.clone_session;
+    let is_idle = holder.is_some() && !session.is_clone_running().await?;
+    ctx.sessions.put(session);
+    Ok(holder.filter(|_| is_idle))
+}
+
+/// Ends such a session, after which the clone counts as failed. The claim keeps another process from being about to use it.
+pub(super) async fn end_idle_session<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    owner: &str,
+    site: &SiteName,
+) -> Result<bool, Blocked> {
+    let address = address(group, site)?;
+    // The server may be restarting already.
+    let Ok(Some(id)) = find_idle_session(ctx, &address).await else {
+        return Ok(false);
+    };
+    let taken = take_claim(ctx, group, owner, site, |status| status).await?;
+    let ended = async {
+        if find_idle_session(ctx, &address).await? == Some(id) {
+            ctx.sessions.take_verified(&address).await?.kill(id).await?;
+            restore_fence(ctx.sessions.take_verified(&address).await?, &taken.authority(ctx)).await?;
+        }
+        Ok(true)
+    };
+    let ended = ended.await;
+    taken.release(ctx, |_| {}).await;
+    ended
+}
+
 /// Shows the progress of a running clone in the status.
 pub(super) async fn report_progress<P: Ports>(
     ctx: &StepContext<P>,

@@ -266,7 +266,7 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
     Ok(stack.down().await?)
 }
 
-/// Under `Async`, writes resume while the replicas lack the restored data. These follow without a request, and keep their TLS settings.
+/// Under `Async`, writes resume while the replicas lack the restored data. These follow without a request, and keep their channels' settings.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_do_not_wait_for_the_replicas() -> TestResult {
     let stack = start(
@@ -283,6 +283,7 @@ async fn writes_do_not_wait_for_the_replicas() -> TestResult {
     let plain = "STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_SSL = 0; START REPLICA IO_THREAD";
     as_root(&stack, PDX, &[THROTTLE, plain]).await?;
     as_root(&stack, ORD, &[plain]).await?;
+    set_delay(&stack, ORD, 1).await?;
     let id = stack.request_restore(OperationKind::Restore, request).await?;
     wait_for_message(&stack, "\"pdx\": ").await?;
     insert(&stack, IAD, 1).await?;
@@ -297,6 +298,7 @@ async fn writes_do_not_wait_for_the_replicas() -> TestResult {
     for site in [PDX, ORD] {
         assert_eq!(replica_status(&stack, site, "Source_SSL_Allowed").await?, "No");
     }
+    assert_eq!(replica_status(&stack, ORD, "SQL_Delay").await?, "1");
     Ok(stack.down().await?)
 }
 
