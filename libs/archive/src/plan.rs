@@ -36,7 +36,7 @@ pub enum PlanError {
     NoBackup(String),
     /// The transaction is not part of the history.
     #[error(
-        "the archive of timeline {timeline} has no transaction {gtid}, or a failover or restore has discarded it; find the \
+        "the archive of timeline {timeline} has no transaction {gtid} yet, or a failover or restore has discarded it; find the \
          GTID with --dry-run --time, or choose another --timeline"
     )]
     UnknownGtid {

@@ -106,7 +106,10 @@ impl Donor {
             Launcher::new(&clients.config.backup, task.directory.join("recipient"), settings)?.with_small_redo_log();
         recipient.initialize().await?;
         // The recipient must have every plugin that the donor has.
-        recipient.options.push(format!("--plugin-load-add={plugins}"));
+        recipient.options.extend([
+            format!("--plugin-load-add={plugins}"),
+            "--loose-federated=ON".to_owned(),
+        ]);
         let mut recipient = recipient.start().await?;
         let (mut session, statement) = (recipient.connect().await?, self.statement(clients, target)?);
         task.progress.begin("Cloning", format!("cloning \"{site}\""));

@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::{Manifest, Replay, TableSelector};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, AdministratorError};
+use bloodraven_types::sql::quoted;
 use futures::TryStreamExt as _;
 use tokio::time::{Instant, sleep};
 
@@ -47,6 +48,8 @@ struct Export {
 
 struct ExportedTable {
     definition: String,
+    /// The zone in which its generated columns are computed.
+    time_zone: String,
     statement_lengths: Vec<usize>,
 }
 
@@ -89,6 +92,14 @@ pub(super) async fn fill(
         {
             let failed = || format!("cannot copy {table} ({engine}); convert it to InnoDB");
             let definition = &export.tables.get(table).with_context(failed)?.definition;
+            // MySQL prints an emoji in an `ENUM` or an expression as a question mark.
+            ensure!(
+                !definition
+                    .lines()
+                    .filter_map(|line| line.split(" COMMENT").next())
+                    .any(|line| line.contains('?')),
+                failed()
+            );
             // Without its files, the server cannot show the table's triggers, which must not be dropped unnoticed.
             ensure!(
                 Trigger::list(&mut copy.session, table)
@@ -155,6 +166,8 @@ async fn export(
     for (table, engine) in wanted {
         let (definition, mut statement_lengths) = (table.definition(&mut session).await?, Vec::new());
         let columns = Columns::read(&mut session, &table).await?;
+        let scope = if columns.has_generated() { "GLOBAL" } else { "SESSION" };
+        let time_zone = sql::value(&mut session, &format!("@@{scope}.time_zone")).await?;
         task.progress.report(format!("reading {table}"));
         if engine != MERGE {
             let (mut inserts, mut rows) = (columns.export(&mut session, &table, &table, 0).await?, 0);
@@ -173,6 +186,7 @@ async fn export(
             table,
             ExportedTable {
                 definition,
+                time_zone,
                 statement_lengths,
             },
         );
@@ -247,7 +261,10 @@ async fn import(task: &Task, copy: &mut Scratch, export: &mut Export, omitted: &
         let drops: String = triggers.iter().map(|trigger| format!("{}; ", trigger.drop)).collect();
         let failed = || format!("cannot load {table}");
         session
-            .query(&format!("{SESSION_SETTINGS}; {drops}{empty}"))
+            .query(&format!(
+                "{SESSION_SETTINGS}, time_zone = {}; {drops}{empty}",
+                quoted(&exported.time_zone)
+            ))
             .await
             .with_context(failed)?;
         for (index, length) in exported.statement_lengths.iter().enumerate() {

@@ -97,13 +97,18 @@ pub(crate) async fn replay(
         remaining = rest;
     }
     if is_incomplete {
-        check_skipped_rows(scratch, backup, scope, progress)?;
+        check_skipped_rows(scratch, backup, scope, progress).await?;
     }
     Ok(())
 }
 
 /// Fails if the server has skipped a change to another table, such as the child of an emptied one, unless that is accepted.
-fn check_skipped_rows(scratch: &Scratch, backup: &Manifest, scope: &Scope, progress: &Progress) -> Result<()> {
+async fn check_skipped_rows(
+    scratch: &mut Scratch,
+    backup: &Manifest,
+    scope: &Scope,
+    progress: &Progress,
+) -> Result<()> {
     let mut tables = BTreeSet::new();
     for line in BufReader::new(File::open(scratch.launcher.log_file())?).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();
@@ -116,6 +121,12 @@ fn check_skipped_rows(scratch: &Scratch, backup: &Manifest, scope: &Scope, progr
         }));
     }
     tables.retain(|table| scope.includes(table) && !backup.incomplete_tables.contains_key(&table.to_string()));
+    // A `MEMORY` table that was renamed since has another name than in the manifest.
+    for (table, engine) in Table::list_uncloned(&mut scratch.session).await? {
+        if engine == "MEMORY" && tables.remove(&table) {
+            progress.warn(format!("{table} (MEMORY) lacks the rows from before the backup"));
+        }
+    }
     let problem = format!(
         "the replay has skipped changes to {}, because rows were missing",
         listed(&tables)

@@ -16,6 +16,8 @@ const FOREIGN_KEYS: &str = "SELECT k.table_schema AS schema_name, k.table_name A
 
 pub(crate) struct Trigger {
     pub(crate) name: String,
+    /// The `CRC32` of its body.
+    pub(crate) checksum: u32,
     pub(crate) drop: String,
     /// These change the session's schema and settings.
     pub(crate) create: [String; 3],
@@ -25,6 +27,8 @@ pub(crate) struct ForeignKey {
     pub(crate) name: String,
     pub(crate) child: Table,
     pub(crate) parent: Table,
+    /// The quoted names in the child and in the parent, each separated by commas.
+    pub(crate) columns: [String; 2],
     pub(crate) create: String,
 }
 
@@ -32,7 +36,7 @@ impl Trigger {
     /// In the order in which they run.
     pub(crate) async fn list(session: &mut Administrator, table: &Table) -> Result<Vec<Self>> {
         let query = format!(
-            "SELECT trigger_name AS name FROM information_schema.triggers WHERE event_object_schema = {} AND event_object_table = {} \
+            "SELECT trigger_name AS name, CRC32(action_statement) AS crc FROM information_schema.triggers WHERE event_object_schema = {} AND event_object_table = {} \
              ORDER BY action_order, name",
             quoted(&table.schema),
             quoted(&table.name)
@@ -45,6 +49,7 @@ impl Trigger {
             let [mode, collation]: [String; 2] = [shown.get("sql_mode")?, shown.get("collation_connection")?];
             triggers.push(Self {
                 name,
+                checksum: row.get("crc")?,
                 drop: format!("DROP TRIGGER IF EXISTS {qualified}"),
                 create: [
                     format!("USE {schema}"),
@@ -86,6 +91,7 @@ impl ForeignKey {
                 name,
                 child,
                 parent,
+                columns: [text("own_columns")?, text("parent_columns")?],
                 create,
             });
         }

@@ -1,5 +1,6 @@
 //! A table, its rows, and the objects that depend on it.
 
+mod definition;
 pub(crate) mod dependents;
 pub(crate) mod rows;
 
@@ -78,13 +79,6 @@ impl Table {
         selectors
             .iter()
             .any(|selector| selector.selects(&self.schema, &self.name))
-    }
-
-    /// What follows the name in its `CREATE TABLE` statement.
-    pub(crate) async fn definition(&self, session: &mut Administrator) -> Result<String> {
-        let query = format!("SET sql_quote_show_create = ON; SHOW CREATE TABLE {}", self.quoted());
-        let statement: String = sql::row(session, &query).await?.get("create table")?;
-        Ok(statement.replacen(&format!("CREATE TABLE {} ", sql::identifier(&self.name)), "", 1))
     }
 
     /// Rebuilds the table with InnoDB, and fails rather than change a value.

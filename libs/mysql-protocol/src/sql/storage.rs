@@ -2,7 +2,7 @@
 
 use super::lexer::{Dialect, Token, Tokens};
 
-/// The clause that makes the statement need a file, a directory or a keyring of the server that first executed it.
+/// The clause that makes the statement need a file, a directory or a keyring of the server that first executed it, or another server.
 pub fn external_storage_clause(statement: &[u8]) -> Option<&'static str> {
     let mut tokens = Tokens::new(statement, Dialect::default()).filter(|token| !token.is("="));
     let (verb, object) = (tokens.next()?, tokens.next()?);
@@ -20,6 +20,11 @@ pub fn external_storage_clause(statement: &[u8]) -> Option<&'static str> {
             return Some("IMPORT TABLESPACE");
         } else if previous.is("ENCRYPTION") && value.eq_ignore_ascii_case(b"Y") && !is_name {
             return Some("ENCRYPTION='Y'");
+        } else if previous.is("ENGINE")
+            && (token.is("FEDERATED") || value.eq_ignore_ascii_case(b"FEDERATED"))
+            && !is_name
+        {
+            return Some("ENGINE=FEDERATED");
         } else if earlier.is("DATA") && previous.is("DIRECTORY") && !value.is_empty() {
             return Some("DATA DIRECTORY");
         } else if previous.is("DATAFILE") && (value.starts_with(b"/") || value.starts_with(b"../")) {
@@ -45,6 +50,7 @@ mod tests {
             "CREATE TABLE t (id INT) /*!80016 ENCRYPTION='Y' */",
             "ALTER TABLESPACE mysql encryption \"y\"",
             "CREATE SCHEMA s DEFAULT ENCRYPTION = 'Y'",
+            "CREATE TABLE t (id INT) ENGINE = federated CONNECTION = 'other/t'",
             "CREATE TABLE t (id INT) PARTITION BY HASH (id) (PARTITION p DATA DIRECTORY = '/mnt')",
             "CREATE TABLESPACE s ADD DATAFILE '/mnt/s.ibd'",
             "ALTER INSTANCE ROTATE INNODB MASTER KEY",

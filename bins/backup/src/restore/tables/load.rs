@@ -144,6 +144,10 @@ impl<'a> Target<'a> {
             .columns
             .export(&mut reader, &one.table, &self.partial, loaded)
             .await?;
+        if one.columns.has_generated() {
+            // An expression such as DATE(timestamp) depends on the zone in which the applications have written the rows.
+            self.server.session.query("SET time_zone = DEFAULT").await?;
+        }
         while let Some(insert) = inserts.read().await? {
             let remaining_bytes = later_bytes + one.bytes / total.max(1) * total.saturating_sub(loaded);
             self.throttle.pause(&mut self.server, remaining_bytes).await?;
@@ -157,6 +161,7 @@ impl<'a> Target<'a> {
                 .progress
                 .report(format!("{}: {loaded} of {total} rows", one.table));
         }
+        self.server.session.query(SESSION_SETTINGS).await?;
         let copy = one.columns.checksum(&mut self.server.session, &self.partial).await?;
         ensure!(
             (copy.rows, &copy.values) == (total, &one.checksum.values),
@@ -168,6 +173,12 @@ impl<'a> Target<'a> {
         if copy.json_values != one.checksum.json_values {
             self.task.progress.warn(format!(
                 "MySQL has rounded or reformatted numbers in the JSON values of {}, as it does for a dump",
+                one.table
+            ));
+        }
+        if copy.generated_values != one.checksum.generated_values {
+            self.task.progress.warn(format!(
+                "a stored generated column of {} has other values than before, because MySQL has computed it again with the server's time zone and settings",
                 one.table
             ));
         }
@@ -191,6 +202,9 @@ impl<'a> Target<'a> {
         if state.get::<String>("part")? == part {
             return state.get("loaded");
         }
+        if !one.definition.contains("\n  PRIMARY KEY (") {
+            self.allow_missing_key().await?;
+        }
         self.execute_ddl(&format!(
             "UPDATE {record} SET part = ''; DROP TABLE IF EXISTS {partial}; CREATE TABLE {partial} {}; \
              UPDATE {record} SET part = '{part}', loaded = 0",
@@ -198,6 +212,19 @@ impl<'a> Target<'a> {
         ))
         .await?;
         Ok(0)
+    }
+
+    /// The table may be older than a setting that would refuse it, or add a column to it.
+    async fn allow_missing_key(&mut self) -> Result<()> {
+        let session = &mut self.server.session;
+        let enabled = "SHOW VARIABLES WHERE variable_name IN ('sql_require_primary_key', 'sql_generate_invisible_primary_key') AND value = 'ON'";
+        for setting in sql::rows(session, enabled).await? {
+            let name: String = setting.get("variable_name")?;
+            session.query(&format!("SET {name} = OFF")).await.with_context(|| {
+                format!("it has no primary key; disable {name} during the restore, or grant SESSION_VARIABLES_ADMIN to the replication account")
+            })?;
+        }
+        Ok(())
     }
 
     /// DDL cannot depend on the record, so a worker that was replaced must find that out first.

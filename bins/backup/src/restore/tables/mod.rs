@@ -3,6 +3,7 @@
 //! This takes no claim, and writes to the primary as an application does. Its progress is stored in that schema, in the same
 //! transactions as the rows, so it is right on whichever server is the primary next.
 
+mod guards;
 mod load;
 mod source;
 mod swap;

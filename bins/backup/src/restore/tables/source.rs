@@ -113,7 +113,7 @@ impl SourceTable {
         );
         let columns = Columns::read(session, &table).await?;
         Ok(Self {
-            definition: table.definition(session).await?,
+            definition: table.exact_definition(session).await?,
             triggers: Trigger::list(session, &table).await?,
             checksum: columns.checksum(session, &table).await?,
             bytes: sql::value(session, &size).await?,

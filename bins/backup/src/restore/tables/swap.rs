@@ -7,7 +7,8 @@ use bloodraven_mysql::Administrator;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
 
-use super::source::{Source, SourceTable};
+use super::guards;
+use super::source::Source;
 use crate::sql::{self, identifier};
 use crate::table::Table;
 use crate::table::dependents::ForeignKey;
@@ -17,6 +18,7 @@ const MAX_INLINE_BYTES: usize = 2000;
 
 #[derive(Default)]
 pub(super) struct Swap {
+    guards: Vec<String>,
     statements: Vec<String>,
     /// The schema that gets the group's tables, if it still has any of them.
     replaced_schema: Option<String>,
@@ -27,7 +29,7 @@ pub(super) struct Swap {
 }
 
 impl Swap {
-    /// No statement drops a table, and the one that renames them fails if it is repeated.
+    /// No statement drops a table.
     pub(super) async fn plan(primary: &mut Administrator, source: &Source, schema: &str) -> Result<Self> {
         let restored = BTreeSet::from_iter(source.tables.iter().map(|one| &one.table));
         let mut live = BTreeSet::from_iter(Table::list(primary).await?.into_iter().map(|(table, _)| table));
@@ -45,13 +47,19 @@ impl Swap {
                 ));
             }
         }
-        let with_triggers = source
+        let copies = Vec::from_iter(restored.iter().map(|table| table.in_schema(schema)));
+        swap.guards = vec![
+            guards::tables(&copies, copies.len()),
+            guards::tables(restored.iter().copied(), live.len()),
+            guards::triggers(&source.tables),
+        ];
+        for one in source
             .tables
             .iter()
-            .any(|one| live.contains(&one.table) && !one.triggers.is_empty());
-        if with_triggers {
+            .filter(|one| live.contains(&one.table) && one.definition.contains(" AUTO_INCREMENT"))
+        {
             swap.statements
-                .splice(0..0, source.tables.iter().map(refuse_newer_triggers));
+                .push(keep_counter(&one.table, &one.table.in_schema(schema)));
         }
         if !live.is_empty() {
             swap.statements.push(format!("CREATE SCHEMA {}", identifier(&replaced)));
@@ -78,6 +86,7 @@ impl Swap {
             &ForeignKey::list(primary).await?,
             &restored,
             &live,
+            schema,
         );
         Ok(swap)
     }
@@ -89,10 +98,15 @@ impl Swap {
         present: &[ForeignKey],
         restored: &BTreeSet<&Table>,
         live: &BTreeSet<Table>,
+        schema: &str,
     ) {
         let name = |key: &ForeignKey| format!("{} of {}", key.name, key.child);
         let mut added = Vec::from_iter(earlier.iter().filter(|key| restored.contains(&key.child)));
         let mut omitted = BTreeSet::from_iter(earlier.iter().map(name));
+        let moving = present
+            .iter()
+            .filter(|key| live.contains(&key.child) || live.contains(&key.parent));
+        self.guards.push(guards::keys(live, &Vec::from_iter(moving)));
         for key in present {
             if let Some(replaced) = self.replaced_schema.as_ref().filter(|_| live.contains(&key.child)) {
                 self.statements.push(key.drop_from(&key.child.in_schema(replaced)));
@@ -105,6 +119,15 @@ impl Swap {
             }
         }
         for key in added {
+            match [&key.child, &key.parent].map(|table| restored.contains(table)) {
+                [true, true] => {}
+                [true, false] => self
+                    .guards
+                    .push(guards::key_fits(key, &key.child.in_schema(schema), &key.parent)),
+                [false, _] => self
+                    .guards
+                    .push(guards::key_fits(key, &key.child, &key.parent.in_schema(schema))),
+            }
             self.statements.push(key.create.clone());
             omitted.remove(self.foreign_keys.push_mut(name(key)));
         }
@@ -113,16 +136,18 @@ impl Swap {
 
     /// For the `mysql` client. Without the checks, adding a key does not copy its table.
     pub(super) fn script(&self) -> String {
-        let terminated = self.statements.iter().map(|statement| {
+        let terminated = self.guards.iter().chain(&self.statements).map(|statement| {
             if statement.starts_with("CREATE DEFINER") {
                 // The body can have semicolons, and end with a comment.
+                let statement = statement.trim_end_matches(';');
                 format!("DELIMITER ;;\n{statement}\n;;\nDELIMITER ;\nSET sql_mode = '';\n")
             } else {
                 format!("{statement};\n")
             }
         });
         format!(
-            "SET NAMES utf8mb4, sql_mode = '', foreign_key_checks = OFF;\n{}",
+            "SET NAMES utf8mb4, sql_mode = '', foreign_key_checks = OFF, sql_require_primary_key = OFF, \
+             information_schema_stats_expiry = 0 /*!80400 , restrict_fk_on_non_standard_key = OFF */;\n{}",
             String::from_iter(terminated)
         )
     }
@@ -130,7 +155,10 @@ impl Swap {
     /// A trigger's body can have secrets, so it stays in the database.
     pub(super) fn instructions(&self, record: &Table) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.triggers.is_empty() && self.foreign_keys.is_empty() && self.script().len() <= MAX_INLINE_BYTES {
+        // A rename to unused names needs no guard, and ASCII needs no character set.
+        let only_renames = self.replaced_schema.is_none() && self.triggers.is_empty() && self.foreign_keys.is_empty();
+        let text = self.statements.concat();
+        if only_renames && text.is_ascii() && text.len() <= MAX_INLINE_BYTES {
             lines.push("Copy the rows that you need, or swap the tables in with these statements:".to_owned());
             lines.extend(self.statements.iter().map(|statement| format!("  {statement};")));
         } else {
@@ -168,18 +196,11 @@ impl Swap {
     }
 }
 
-/// Such a trigger would fail the rename after the others are dropped, and only an administrator can see it. Outside a stored
-/// program, an invalid setting is the way to raise a conditional error with a text.
-fn refuse_newer_triggers(one: &SourceTable) -> String {
+/// Other tables and systems may still refer to the IDs that the replaced table has assigned since.
+fn keep_counter(live: &Table, copy: &Table) -> String {
     format!(
-        "SET foreign_key_checks = (SELECT IFNULL(CONCAT('first drop the newer trigger ', MIN(trigger_name)), 'OFF') \
-         FROM information_schema.triggers WHERE event_object_schema = {} AND event_object_table = {} AND trigger_name NOT IN (''{}))",
-        quoted(&one.table.schema),
-        quoted(&one.table.name),
-        String::from_iter(
-            one.triggers
-                .iter()
-                .map(|trigger| format!(", {}", quoted(&trigger.name)))
-        )
+        "SET @raise = (SELECT CONCAT({}, IFNULL(MAX(auto_increment), 1)) FROM information_schema.tables WHERE {}); PREPARE raise FROM @raise; EXECUTE raise",
+        quoted(&format!("ALTER TABLE {} AUTO_INCREMENT = ", copy.quoted())),
+        guards::is_table_in("table_schema, table_name", [live, copy])
     )
 }

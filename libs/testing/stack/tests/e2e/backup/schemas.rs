@@ -58,13 +58,21 @@ async fn other_engines_are_backed_up_under_load() -> TestResult {
 
     let sums = "CONCAT_WS('/', (SELECT SUM(n) FROM app.merged), (SELECT SUM(line) FROM app.lines_of), (SELECT SUM(id) FROM app.packed))";
     let before = select(&stack, IAD, sums).await?;
-    // Under its new name, the table is not known to lack rows.
     as_root(
         &stack,
         IAD,
         &["RENAME TABLE app.fast TO app.quick; DELETE FROM app.quick WHERE id = 2"],
     )
     .await?;
+    stack.wait_until_archived().await?;
+    let renamed = stack.extract(&[]).await?;
+    assert!(
+        renamed.succeeded && renamed.stderr.contains("app.quick (MEMORY) lacks"),
+        "{}",
+        renamed.stderr
+    );
+    // With another name and another engine, the table is not known to lack rows.
+    as_root(&stack, IAD, &["ALTER TABLE app.quick ENGINE = InnoDB"]).await?;
     stack.wait_until_archived().await?;
     assert_refused(&stack, &[], "skipped changes to app.quick,").await?;
     let mut request = RestoreRequest::default();
@@ -122,5 +130,27 @@ async fn a_replay_has_the_servers_plugins() -> TestResult {
         .await?;
     assert_eq!(plugins, ["mysql_no_login"]);
     drop(server);
+    Ok(stack.down().await?)
+}
+
+/// A new `FEDERATED` table, which no replay can create, leads to a base backup from which the later writes are restored.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_federated_table_does_not_stop_the_backups() -> TestResult {
+    let mut options = options("federated").with_backup(Storage::Directory);
+    options.lab.mysqld_config.push("federated=ON".to_owned());
+    let stack = start(options).await?;
+    let address = stack.lab().site(ORD)?.address();
+    let create =
+        format!("CREATE TABLE app.far (id INT) ENGINE = FEDERATED, CONNECTION = 'mysql://nobody@{address}/app/orders'");
+    as_root(&stack, IAD, &[&create]).await?;
+    insert(&stack, IAD, 1).await?;
+    stack.wait_until_archived().await?;
+    let extraction = stack.extract(&[]).await?;
+    assert_eq!(
+        extraction.gtid_set,
+        select(&stack, IAD, "@@gtid_executed").await?,
+        "{}",
+        extraction.stderr
+    );
     Ok(stack.down().await?)
 }

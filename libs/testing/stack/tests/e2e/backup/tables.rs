@@ -29,6 +29,13 @@ async fn read_rows(stack: &Stack, site: &str, query: &str) -> TestResult<Vec<Vec
     Ok(stack.lab().mysql(site).await?.exec_map(query, (), Row::unwrap).await?)
 }
 
+/// The swap script, without the commands that only the `mysql` client understands.
+async fn read_script(stack: &Stack) -> TestResult<String> {
+    let script = select(stack, IAD, "script FROM restored_one._bloodraven_restore").await?;
+    println!("{script}");
+    Ok(script.replace(";;\nDELIMITER ;", ";").replace("DELIMITER ;;", ""))
+}
+
 /// A copy has every value, the group keeps its later writes, and the script brings back the trigger and both foreign keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_is_restored_and_swapped_in() -> TestResult {
@@ -69,9 +76,7 @@ async fn a_table_is_restored_and_swapped_in() -> TestResult {
     assert_eq!(select(&stack, IAD, "COUNT(raw) FROM app.`a.b`").await?, "0");
     assert_eq!(stack.read_group().await?.status.restore, None);
 
-    let script = select(&stack, IAD, "script FROM restored_one._bloodraven_restore").await?;
-    println!("{script}");
-    let script = script.replace(";;\nDELIMITER ;", ";").replace("DELIMITER ;;", "");
+    let script = read_script(&stack).await?;
     as_root(
         &stack,
         IAD,
@@ -91,6 +96,67 @@ async fn a_table_is_restored_and_swapped_in() -> TestResult {
     .await?;
     catch_up(&stack, PDX, IAD).await?;
     assert_eq!(select(&stack, PDX, "SUM(n) FROM app.orders").await?, "3");
+    Ok(stack.down().await?)
+}
+
+/// A copy keeps emoji and values that depend on the time zone. A swap that cannot complete changes nothing, and none reuses an ID.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_swap_respects_later_changes() -> TestResult {
+    let stack = start(options("table-changes").with_backup(Storage::Directory)).await?;
+    let root = async |statements: &str| as_root(&stack, IAD, &[&format!("USE app; {statements}")]).await;
+    root("SET GLOBAL time_zone = '+09:00', SESSION time_zone = '+09:00'; \
+         CREATE TABLE users (id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP, mood ENUM('a,''?', '👍', '👎') CHECK (mood <> '👎'), \
+         tags SET('x', '🙂'), day DATE AS (DATE(at)) STORED, label TEXT AS (CONCAT(tags, '😀'))); \
+         CREATE TABLE posts (author INT); CREATE TRIGGER noted AFTER INSERT ON users FOR EACH ROW DO 1; \
+         INSERT INTO users (at, mood, tags) VALUES ('2026-03-01 01:00', '👍', '🙂')").await?;
+    let rows = "SELECT * FROM app.users";
+    let before = read_rows(&stack, IAD, rows).await?;
+    let mistake = commit(&stack, IAD, "DELETE FROM app.users").await?;
+    root(
+        "ALTER TABLE users MODIFY id BIGINT AUTO_INCREMENT; INSERT INTO users (id) VALUES (41); \
+         ALTER TABLE posts MODIFY author BIGINT, ADD CONSTRAINT wrote FOREIGN KEY (author) REFERENCES users (id); \
+         SET GLOBAL sql_require_primary_key = ON",
+    )
+    .await?;
+    run(
+        &stack,
+        &format!("restore orders --table app.users --into restored_one --before {mistake}"),
+    )
+    .await?;
+    let script = read_script(&stack).await?;
+    root(
+        "DROP TRIGGER noted; CREATE TRIGGER noted AFTER INSERT ON users FOR EACH ROW DO 2; \
+         CREATE TABLE likes (id BIGINT PRIMARY KEY, FOREIGN KEY (id) REFERENCES users (id))",
+    )
+    .await?;
+    for (reason, remedy) in [
+        (
+            "trigger noted of users",
+            "DROP TRIGGER noted; CREATE TRIGGER noted AFTER INSERT ON posts FOR EACH ROW DO 1",
+        ),
+        ("trigger noted of posts", "DROP TRIGGER noted"),
+        ("foreign keys have changed", "DROP TABLE likes"),
+        (
+            "fit the foreign key wrote",
+            "ALTER TABLE restored_one.users MODIFY id BIGINT AUTO_INCREMENT",
+        ),
+    ] {
+        let executed = select(&stack, IAD, "@@gtid_executed").await?;
+        let refusal = root(&script).await.unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+        assert_eq!(select(&stack, IAD, "@@gtid_executed").await?, executed);
+        root(remedy).await?;
+    }
+    root(&script).await?;
+    assert_eq!(read_rows(&stack, IAD, rows).await?, before);
+    root("INSERT INTO users () VALUES (); INSERT INTO posts VALUES (42); DROP SCHEMA restored_one_replaced").await?;
+    assert!(root("UPDATE users SET mood = '👎'").await.is_err());
+    assert!(root(&script).await.unwrap_err().to_string().contains("were swapped"));
+    let (code, output) = plugin(&stack, &["restore", "orders", "--table", "app.posts"]).await?;
+    assert!(
+        code == Some(2) && output.contains("disable sql_require_primary_key"),
+        "{output}"
+    );
     Ok(stack.down().await?)
 }
 
