@@ -1,7 +1,9 @@
 //! `cargo xtask bench backup`: compares a backup and a restore through S3 with a bare clone and with logical dumps.
 
 mod data;
+mod in_place;
 mod others;
+mod replay;
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -11,6 +13,7 @@ use bloodraven_stack::{Component, Stack, StackOptions, Storage};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::backup::{OperationKind, RestoreRequest};
+use mysql_async::prelude::Queryable as _;
 
 use self::others::LogicalTool;
 use super::switchover::HOME;
@@ -59,21 +62,20 @@ async fn measure(workspace: &Workspace, megabytes: u32) -> Result<()> {
         );
     }
 
-    // The restore must not include the writes for measuring the lag. It comes last, because another backup follows it.
+    // The restore must not include the writes for measuring the lag and the replay. It comes last, because another backup follows it.
+    case.stack
+        .lab()
+        .mysql(HOME)
+        .await?
+        .query_drop("CREATE TABLE app.pulse (id INT PRIMARY KEY)")
+        .await?;
+    // The window ends at a whole second, which must follow that statement.
+    case.stack.wait_until_archived().await?;
     let mut request = RestoreRequest::default();
     request.time = Some(case.stack.wait_until_archived().await?.to_precise_string());
+    Box::pin(case.measure_replay(restore)).await?;
     case.measure_lag().await?;
-    let started = Instant::now();
-    let id = case.stack.request_restore(OperationKind::Restore, request).await?;
-    case.stack.wait_for_success(&id).await?;
-    case.print_row(
-        "Bloodraven: restore of three sites in place",
-        started.elapsed(),
-        case.archiver_peak(),
-    );
-    for node in case.stack.lab().sites() {
-        case.data.check(case.stack.lab().mysql(&node.site).await?).await?;
-    }
+    Box::pin(case.measure_restores(request)).await?;
     Ok(case.stack.down().await?)
 }
 

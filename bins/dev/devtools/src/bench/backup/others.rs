@@ -17,7 +17,7 @@ use super::{BUFFER_POOL, Case};
 use crate::bench::switchover::REMOTE;
 
 /// The usual settings for a bulk load. The server also has no binary log.
-const TARGET_OPTIONS: [&str; 5] = [
+pub(super) const TARGET_OPTIONS: [&str; 5] = [
     BUFFER_POOL,
     "--innodb-flush-log-at-trx-commit=0",
     "--innodb-doublewrite=OFF",
@@ -118,7 +118,7 @@ impl Case {
     }
 }
 
-async fn time_client(mut command: Command, socket: &Path) -> Result<Duration> {
+pub(super) async fn time_client(mut command: Command, socket: &Path) -> Result<Duration> {
     command
         .args(["--host=localhost", "--user=root", "--socket"])
         .arg(socket)
