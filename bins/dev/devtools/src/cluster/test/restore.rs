@@ -43,6 +43,7 @@ impl Steps<'_> {
             group.expect_one_planned_failover(|| capture_stdout(&mut client.plugin(&["promote", GROUP, "--wait"])))
         })?;
         writer.query(LATE_TABLE)?;
+        self.measure(writer, "a dropped table came back", || group.get_table_back())?;
         let acknowledged = writer.verify()?;
         let query = format!("SELECT COUNT(*) FROM app.written WHERE number <= {acknowledged}; CHECKSUM TABLE app.late");
         let expected = group.query_as_root(&group.primary()?, &query)?;
@@ -143,6 +144,55 @@ impl Group<'_> {
         .map(drop)
     }
 
+    /// Drops a table, and follows `k8s/docs/restore-table.md`.
+    fn get_table_back(self) -> anyhow::Result<()> {
+        let (primary, checksum) = (self.primary()?, "CHECKSUM TABLE app.late");
+        let expected = self.query_as_root(&primary, &format!("{checksum}; DROP TABLE app.late"))?;
+        let restore =
+            |arguments: &[&str]| capture_stdout(&mut self.0.plugin(&[&["restore", GROUP], arguments].concat()));
+        let found = restore(&["--dry-run", "--search", "app.late"])?;
+        let gtid = found
+            .lines()
+            .find(|line| line.contains("DROP TABLE"))
+            .and_then(|line| line.split_whitespace().nth(2));
+        let gtid = gtid.with_context(|| format!("the dry run does not list the DROP: {found}"))?;
+        let shown = self.0.kubectl(&[
+            "exec",
+            &format!("deployment/archiver-{GROUP}"),
+            "--",
+            "bloodraven-backup",
+            "show",
+            gtid,
+        ])?;
+        ensure!(shown.contains("DROP TABLE"), "`show` printed: {shown}");
+        let output = restore(&["--table", "app.late", "--before", gtid])?;
+        let swap = output.lines().find(|line| line.contains("RENAME TABLE"));
+        let swap = swap.with_context(|| format!("the restore does not say how to swap the table in: {output}"))?;
+        ensure!(
+            self.query_as_root(&primary, &format!("{swap} {checksum}"))? == expected,
+            "the table has other rows than before"
+        );
+        Ok(())
+    }
+
+    fn require_protected_restore(self) -> anyhow::Result<()> {
+        let selector = "--selector=bloodraven.shipstream.io/operation=restore";
+        let pod = self
+            .0
+            .kubectl(&["get", "pods", selector, "--output=jsonpath={.items[0].metadata.name}"])?;
+        let path = format!(
+            "--raw=/api/v1/namespaces/{}/pods/{}/eviction",
+            self.0.namespace,
+            pod.trim()
+        );
+        let eviction =
+            serde_json::json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod.trim() } });
+        match self.0.send(&["create", &path], &eviction.to_string()) {
+            Err(error) if format!("{error:#}").contains("disruption budget") => Ok(()),
+            other => bail!("the restore's pod is not protected from a drain: {other:?}"),
+        }
+    }
+
     /// Restores an empty group, and checks the result of `query` on every site.
     fn restore(self, query: &str, expected: &str) -> anyhow::Result<String> {
         let tables = self.query_as_root(&self.primary()?, "SHOW TABLES FROM app")?;
@@ -152,7 +202,10 @@ impl Group<'_> {
         capture_stdout(&mut self.0.plugin(&["restore", GROUP, "--confirm", GROUP, "--no-wait"]))?;
         // Each step has its own deadline, because the plugin would wait without one.
         let state = "{.status.backup.operations[?(@.kind=='Restore')]['phase','step']}";
-        let mut last = String::new();
+        let mut last = self.wait_for(state, |found| {
+            !found.is_empty() && !found.contains("Starting") && !found.contains("Planning")
+        })?;
+        self.require_protected_restore()?;
         while !last.starts_with("Succeeded") {
             let describe = || self.field("{.status.backup}").unwrap_or_default();
             last = self.wait_for(state, |found| found != last).with_context(describe)?;
