@@ -16,8 +16,9 @@ const MANIFESTS: &str = "manifests";
 const VERIFICATIONS: &str = "verified";
 const DATA: &str = "base";
 const DATA_SUFFIX: &str = ".tar.zst.age";
-/// A manifest has 4.6 MB for each TiB of its backup.
 const CONCURRENT_MANIFESTS: usize = 3;
+/// Larger manifests are read one at a time. One has 4.6 MB for each TiB of its backup.
+const SMALL_MANIFEST_BYTES: u64 = 1 << 20;
 
 /// The backups of the last catalog, each with the object from which it was read.
 pub(crate) type ManifestCache = Mutex<BTreeMap<String, (ObjectMeta, Manifest)>>;
@@ -213,13 +214,14 @@ impl Bucket {
         let mut known = self.manifests.lock().await;
         known.retain(|id, (object, _)| listed.get(id) == Some(object));
         listed.retain(|id, _| !known.contains_key(id));
+        let are_small = listed.values().all(|object| object.size <= SMALL_MANIFEST_BYTES);
         let reads = futures::stream::iter(listed).map(|(id, object)| async move {
             Ok(self.read_manifest(&id).await?.map(|mut backup| {
                 backup.data.parts = Vec::new();
                 (id, (object, backup))
             }))
         });
-        let mut reads = reads.buffered(CONCURRENT_MANIFESTS);
+        let mut reads = reads.buffered(if are_small { CONCURRENT_MANIFESTS } else { 1 });
         while let Some(read) = reads.next().await {
             known.extend(catalog.tolerate(read)?.flatten());
         }

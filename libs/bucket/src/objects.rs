@@ -1,7 +1,6 @@
 //! Reads, writes, lists and deletes single objects and documents.
 
 use std::future::ready;
-use std::io::Read as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -189,10 +188,8 @@ impl Bucket {
         let Some(sealed) = self.get(name).await? else {
             return Ok(None);
         };
-        let mut text = Vec::new();
-        let read = self.key.unseal(&self.url_of(name), &*sealed)?.read_to_end(&mut text);
-        let document = read.and_then(|_| Ok(serde_json::from_slice(&text)?));
-        document
+        // The parser reads to the end, and so notices a truncation, without holding the text of a large manifest.
+        serde_json::from_reader(std::io::BufReader::new(self.key.unseal(&self.url_of(name), &*sealed)?))
             .map(Some)
             .map_err(|error| self.damaged(name, &format!("is truncated or altered ({error})")))
     }

@@ -32,7 +32,7 @@ pub(super) async fn follow(attempt: &impl Attempt) -> Result<Vec<SiteName>> {
                 )));
             }
             if !latest.phase.is_terminal() && clock.now() < reclone::deadline(&group, latest) {
-                attempt.report(format!("\"{site}\": {message}"));
+                attempt.report(format!("writes have resumed; \"{site}\": {message}"));
                 last_active = clock.monotonic();
             }
         }

@@ -380,7 +380,8 @@ async fn a_group_that_has_lost_every_volume_is_restored() -> TestResult {
         stack.replace_volume(site).await?;
     }
     wait_for_stuck_emergency(&stack).await?;
-    restore(&stack, RestoreRequest::default()).await?;
+    let warnings = restore(&stack, RestoreRequest::default()).await?.warnings;
+    assert!(!warnings.concat().contains("every site"), "{warnings:?}");
     assert_restored(&stack, &ALL_SITES, 5).await?;
     Ok(stack.down().await?)
 }
