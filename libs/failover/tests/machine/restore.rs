@@ -196,7 +196,7 @@ fn only_a_deferred_server_is_recloned_without_a_request() {
     let (mut group, ord) = (completed(begun(claimed(group("")), MARKER, &[])), "ord".into());
     let problem = json!({ "code": "NotRestored", "message": "", "unfitFor": [] });
     group.status.sites =
-        from_value(json!([{ "name": "ord", "state": "ReadOnly", "serverUUID": SERVER, "problems": [problem] }]))
+        from_value(json!([{ "name": "ord", "state": "read-only", "serverUUID": SERVER, "problems": [problem] }]))
             .unwrap();
     assert!(!deferred::awaits_reclone(&group, &ord));
     for server in [MARKER, SERVER] {
