@@ -94,7 +94,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
 
     /// A site with the marker would not be recloned.
     fn can_defer(&self, group: &Group, site: &Site<'_, A>) -> bool {
-        deferred::dispensable(group).contains(&site.name()) && !site.seen.executed.contains(&self.marker)
+        record::dispensable(group).contains(&site.name()) && !site.seen.executed.contains(&self.marker)
     }
 
     async fn replace_data(&self) -> Result<()> {

@@ -1,11 +1,10 @@
-//! Chooses the sites that writes do not wait for. The topology manager reclones them, whatever `spec.replication.rejoin` is.
+//! The sites that writes do not wait for. The topology manager reclones them, whatever `spec.replication.rejoin` is.
 
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::latest::Group;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
 use bloodraven_types::{GroupStatus, ServerUuid, SiteName, SiteRole};
 
-use super::record::{choose_primary, participants};
 use crate::{durability, fitness};
 
 /// Orders the sites, best acknowledger first. The order is recorded, because the clones destroy the evidence for it.
@@ -33,20 +32,6 @@ pub fn rank(group: &Group, mut sites: Vec<DeferredSite>, channels: &[SavedChanne
         )
     });
     sites
-}
-
-/// The sites without which the group of an unfinished restore could commit.
-pub fn dispensable(group: &Group) -> Vec<&SiteName> {
-    let Some((restore, primary)) = super::unfinished(group).zip(choose_primary(group).ok()) else {
-        return Vec::new();
-    };
-    let mut ackers = 0..durability::wait_count(&group.spec).unwrap_or_default();
-    (restore.deferred.iter())
-        .filter_map(|deferred| participants(group).find(|site| site.name == deferred.site))
-        .filter(|site| site.name != primary.name)
-        .filter(|site| !site.role.may_acknowledge() || ackers.next().is_none())
-        .map(|site| &site.name)
-        .collect()
 }
 
 /// The server of this site that a complete restore has left to a reclone, until one has replaced its data and ended.

@@ -83,6 +83,20 @@ pub fn choose_primary(group: &Group) -> Result<&SiteSpec, Refusal> {
     candidates.min_by_key(rank).ok_or(Refusal::NoCandidate)
 }
 
+/// The sites without which the group of an unfinished restore could commit.
+pub fn dispensable(group: &Group) -> Vec<&SiteName> {
+    let Some((restore, primary)) = restore::unfinished(group).zip(choose_primary(group).ok()) else {
+        return Vec::new();
+    };
+    let mut ackers = 0..durability::wait_count(&group.spec).unwrap_or_default();
+    (restore.deferred.iter())
+        .filter_map(|deferred| participants(group).find(|site| site.name == deferred.site))
+        .filter(|site| site.name != primary.name)
+        .filter(|site| !site.role.may_acknowledge() || ackers.next().is_none())
+        .map(|site| &site.name)
+        .collect()
+}
+
 /// The restore's claim. An emergency failover that cannot find a primary gives way, since it might wait forever.
 pub fn take_claim(group: &Group, now: Timestamp) -> Result<Option<ClaimStatus>, ClaimRefusal> {
     let mut group = group.clone();
@@ -256,7 +270,7 @@ impl Completion {
         let restore = status.restore.as_mut().filter(|restore| restore.marker == self.marker);
         let restore = restore.ok_or(Refusal::Superseded)?;
         // A site that was paused meanwhile may have been the primary or its acknowledger.
-        let dispensable = restore::deferred::dispensable(group);
+        let dispensable = dispensable(group);
         if let Some(needed) = self.deferred.iter().find(|site| !dispensable.contains(&&site.site)) {
             return Err(Refusal::NotRestored(needed.site.clone()));
         }

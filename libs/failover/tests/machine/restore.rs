@@ -176,7 +176,8 @@ fn a_site_without_the_marker_has_no_data() {
 /// Writes wait for the primary and its best acknowledger, for a substitute of a paused one, and for channels that a reclone would change.
 #[test]
 fn writes_wait_only_for_the_sites_that_commits_need() {
-    let dispensable = |group: &Group| Vec::from_iter(deferred::dispensable(group).iter().map(|site| site.to_string()));
+    let dispensable =
+        |group: &Group| Vec::from_iter(restore::record::dispensable(group).iter().map(|site| site.to_string()));
     let mut channels =
         [("iad", 60), ("ord", 0)].map(|(site, delay)| SavedChannel::new(site.into(), delay, ChannelTls::default()));
     let mut restoring = begun(claimed(group("")), MARKER, &channels);
