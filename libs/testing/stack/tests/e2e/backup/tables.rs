@@ -106,7 +106,7 @@ async fn a_swap_respects_later_changes() -> TestResult {
     let root = async |statements: &str| as_root(&stack, IAD, &[&format!("USE app; {statements}")]).await;
     root("SET GLOBAL time_zone = '+09:00', SESSION time_zone = '+09:00'; \
          CREATE TABLE users (id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP, mood ENUM('a,''?', '👍', '👎') CHECK (mood <> '👎'), \
-         tags SET('x', '🙂'), day DATE AS (DATE(at)) STORED, label TEXT AS (CONCAT(tags, '😀'))); \
+         tags SET('x', '🙂'), day DATE AS (DATE(at)) STORED, label TEXT AS (CONCAT(tags, '😀'))) COLLATE = utf8mb4_bin; \
          CREATE TABLE posts (author INT); CREATE TRIGGER noted AFTER INSERT ON users FOR EACH ROW DO 1; \
          INSERT INTO users (at, mood, tags) VALUES ('2026-03-01 01:00', '👍', '🙂')").await?;
     let rows = "SELECT * FROM app.users";
