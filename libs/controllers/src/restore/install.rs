@@ -262,12 +262,12 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         let expected = self.expected(&group);
         let (mut restored, mut deferred, mut promotion) = (Vec::new(), Vec::new(), None);
         for mut site in Site::open_all(attempt, &group).await? {
-            site.fence().await?;
             if self.can_defer(&group, &site) {
                 site.close().await?;
                 deferred.push(site.to_deferred());
                 continue;
             }
+            site.fence().await?;
             if site.seen.executed != expected {
                 return Err(record::Refusal::NotRestored(site.name().clone()).into());
             }
@@ -369,6 +369,19 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         });
         if let Err(error) = replicating.await {
             attempt.warn(error.to_string());
+        }
+        if let Ok(group) = attempt.read_group().await {
+            for site in group
+                .status
+                .sites
+                .iter()
+                .filter(|site| site.divergent_gtid.is_some() && self.has_marker(site))
+            {
+                attempt.warn(format!(
+                    "\"{}\" has errant transactions; see `kubectl bloodraven status`",
+                    site.name
+                ));
+            }
         }
     }
 

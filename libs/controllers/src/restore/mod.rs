@@ -7,8 +7,8 @@
 //! Before `status.restore` is written, an error gives the group back unchanged. After that, the claim is kept until this
 //! restore or a later one is complete. Each attempt derives the remaining work from the servers.
 //!
-//! The restore makes no server writable. It records a primary, which the topology manager then re-asserts. That also
-//! reclones the sites which commits do not need.
+//! The restore makes no server writable. It records a primary, which the topology manager then re-asserts. The topology manager
+//! also reclones the sites that commits do not need.
 
 mod attempt;
 mod backup;
