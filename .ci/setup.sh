@@ -24,6 +24,9 @@ fi
 # Each crate is compiled once, so the state for incremental builds would only cost time.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
+# Chaos scenarios have time limits, which a group meets only with two CPUs of its own.
+chaos_jobs=$(($(nproc) >= 4 ? 2 : 1))
+
 # Runs one step under a heading and prints its duration.
 step() {
     local name=$1 start=$SECONDS

@@ -389,7 +389,7 @@ pub struct Chaos {
     /// phase, and each network partition under each load. The full matrix takes hours.
     #[arg(long)]
     pub matrix: bool,
-    /// The number of groups to test in parallel. Each needs one CPU and 3 GB of memory.
+    /// The number of groups to test in parallel. Each needs two CPUs and 3 GB of memory.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     pub jobs: u8,
     /// List the scenarios without running them.
