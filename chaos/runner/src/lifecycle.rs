@@ -25,6 +25,8 @@ use crate::scenario::{Load, Scenario};
 
 /// The services that each site must reach, in addition to the other sites.
 const REQUIRED_SERVICES: [&str; 3] = ["topology-manager", "kube-apiserver", "nats-1"];
+/// MySQL repeats a write to a full disk after a minute, and can abort only then, although the disk has space again.
+const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(65);
 
 /// The group was unhealthy before the scenario, for example because of an earlier one.
 #[derive(Debug, thiserror::Error)]
@@ -98,6 +100,9 @@ impl EndState {
         clients: Clients,
         observer: Observer,
     ) -> anyhow::Result<Outcome> {
+        if scenario.fills_disk() {
+            tokio::time::sleep(DISK_RETRY_INTERVAL.saturating_sub(self.healed.elapsed())).await;
+        }
         let recovered = wait_for_recovery(group, &clients, self.healed, scenario.bounds.whole_again).await;
         let ended = clients.now();
         if recovered.is_ok()

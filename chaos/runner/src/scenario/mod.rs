@@ -23,7 +23,7 @@ use bloodraven_types::group::SidecarSpec;
 
 pub use during::Activity;
 pub use enums::{Load, RunKind, Shape};
-use object::{Fault, Object};
+use object::{Fault, IoAction, Object};
 
 /// The scenario directory.
 pub(crate) const SCENARIO_DIR: &str = "chaos/scenarios";
@@ -287,6 +287,12 @@ impl Scenario {
     pub(crate) fn has_network_fault(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         faults.any(|fault| matches!(fault, Fault::NetworkChaos(_)))
+    }
+
+    /// Whether the scenario fills a disk.
+    pub(crate) fn fills_disk(&self) -> bool {
+        let mut faults = self.objects.iter().map(|object| &object.fault);
+        faults.any(|fault| matches!(fault, Fault::IoChaos(chaos) if matches!(chaos.action, IoAction::Fault)))
     }
 
     /// Whether the scenario saturates the machine, so that no other scenario can run in parallel.
