@@ -272,6 +272,10 @@ impl Session<'_> {
                     {
                         return Ok(End::SourceChanged);
                     }
+                    // No more commits can join the segment of a fenced primary, and a restore waits for it.
+                    if !sample.is_writable && !self.spool.gtids().is_empty() && received.contains(&sample.executed) {
+                        next_flush = Instant::now();
+                    }
                     self.samples.truncate(MAX_SAMPLES);
                     self.samples.push_back(sample);
                     next_sample.as_mut().reset(Instant::now() + SAMPLE_INTERVAL);

@@ -30,6 +30,7 @@ use bloodraven_types::{EmergencyFailover, EventReason, RunId, SiteName, SiteRole
 use crate::health::detection::PrimaryState;
 use crate::health::without_writer::debounce_period;
 use crate::ownership::claim::{self, Claim};
+use crate::restore;
 
 pub use reassert::{IdentifiedPrimary, PrimaryEvidence};
 pub use split::{KeepReason, Resolution};
@@ -93,7 +94,8 @@ pub fn choose_repair(group: &Group, seen: &ObservedState<'_>, now: Timestamp) ->
                 },
             )
         }
-        PrimaryState::NoPrimary if seen.duration >= debounce_period(&group.spec) => {
+        // Probing restarts when a restore ends, so there are no earlier probes to wait out.
+        PrimaryState::NoPrimary if seen.duration >= debounce_period(&group.spec) || restore::awaits_reassert(group) => {
             check_claim_available(group, seen.owner).map_or_else(
                 |claim| RepairDecision::Deferred { claim },
                 |()| decide_without_primary(group, seen, now),

@@ -70,3 +70,8 @@ pub(crate) fn chosen_primary(group: &Group) -> Option<&LineageEntry> {
     let is_latest = in_effect(group)?.completion_time? == group.status.last_failover.as_ref()?.time;
     primary::last_promoted(group).filter(|_| is_latest)
 }
+
+/// Whether the restore has left its primary read-only, and nothing has tried to make it writable yet.
+pub(crate) fn awaits_reassert(group: &Group) -> bool {
+    chosen_primary(group).is_some() && group.status.reassert.is_none()
+}

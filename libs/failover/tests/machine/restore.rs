@@ -1,6 +1,9 @@
 //! The decisions of a restore, and its changes to the status.
 
-use bloodraven_failover::repair::{reassert, reclone};
+use std::time::Duration;
+
+use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_failover::repair::{ObservedState, RepairDecision, choose_repair, reassert, reclone};
 use bloodraven_failover::restore::deferred;
 use bloodraven_failover::restore::record::{
     Completion, begin, check_writer_stopped, choose_primary, participants, take_claim,
@@ -159,6 +162,27 @@ fn the_restored_primary_is_reasserted() {
         (named.site.as_str(), named.server_uuid, named.gtid_set),
         ("iad", Some(SERVER), Some(restored_set()))
     );
+}
+
+/// Only the first re-assert after a complete restore skips the debounce.
+#[test]
+fn the_restored_primary_is_reasserted_at_once() {
+    let seen = ObservedState {
+        primary_state: &PrimaryState::NoPrimary,
+        duration: Duration::ZERO,
+        lease: None,
+        owner: "manager",
+    };
+    let restoring = begun(claimed(group("")), MARKER, &[]);
+    assert_eq!(choose_repair(&restoring, &seen, now()), RepairDecision::Nothing);
+    let mut group = completed(restoring);
+    let named = reassert::identify_primary(&group, None).unwrap();
+    assert_eq!(
+        choose_repair(&group, &seen, now()),
+        RepairDecision::Reassert(named.clone())
+    );
+    group.status = reassert::with_reassert_intent(group.status.clone(), &named, SERVER, now());
+    assert_eq!(choose_repair(&group, &seen, now()), RepairDecision::Nothing);
 }
 
 /// A site that was left out counts as having no data, until the group's history no longer has the marker.
