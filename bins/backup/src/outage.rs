@@ -11,6 +11,8 @@ use crate::progress::Progress;
 const MAX_OUTAGE: Duration = Duration::from_secs(180);
 /// More than an archiver's longest delay between attempts, and its first write.
 const ARCHIVER_RECOVERY: Duration = Duration::from_secs(30);
+/// How often a waiting operation checks that the store accepts writes.
+const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A client that waits for the store, and shows the reason as the operation's progress.
 pub(crate) fn tolerate(bucket: &Bucket, progress: &Progress) -> Bucket {
@@ -21,9 +23,29 @@ pub(crate) fn tolerate(bucket: &Bucket, progress: &Progress) -> Bucket {
     })
 }
 
-/// Whether a wait for an archiver is over. An archiver that could not reach the bucket is neither stuck nor gone.
-pub(crate) fn has_expired(deadline: Instant, bucket: &Bucket) -> bool {
-    Instant::now() > extend(deadline, bucket.last_outage())
+/// The end of a wait for an archiver. An archiver that could not write to the bucket is neither stuck nor gone.
+pub(crate) struct Deadline {
+    end: Instant,
+    next_write: Instant,
+}
+
+impl Deadline {
+    pub(crate) fn after(timeout: Duration) -> Self {
+        Self {
+            end: Instant::now() + timeout,
+            next_write: Instant::now() + WRITE_INTERVAL,
+        }
+    }
+
+    /// Stores throttle writes separately, so the caller's reads may not notice an outage.
+    pub(crate) async fn has_expired(&mut self, bucket: &Bucket) -> bool {
+        if Instant::now() >= self.next_write {
+            // Only an outage matters here, and the client records it.
+            let _ = bucket.prepare().await;
+            self.next_write = Instant::now() + WRITE_INTERVAL;
+        }
+        Instant::now() > extend(self.end, bucket.last_outage())
+    }
 }
 
 fn extend(deadline: Instant, last_outage: Option<Instant>) -> Instant {

@@ -338,8 +338,8 @@ impl Session<'_> {
 
 /// Waits until the archive has recorded the group's last promotion, and returns the head and the group.
 pub(crate) async fn wait_until_current(clients: &Clients) -> Result<(Entry, Group)> {
-    let deadline = Instant::now() + SILENCE_TIMEOUT;
-    while !outage::has_expired(deadline, &clients.bucket) {
+    let mut deadline = outage::Deadline::after(SILENCE_TIMEOUT);
+    while !deadline.has_expired(&clients.bucket).await {
         if let Some(head) = clients.bucket.head().await? {
             let group = clients.group().await?;
             check_owner(clients, &head, &group)?;

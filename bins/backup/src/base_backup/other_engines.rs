@@ -200,14 +200,12 @@ async fn roll_forward(task: &Task, copy: &mut Scratch, manifest: &Manifest, targ
     let (bucket, missing) = (&task.clients.bucket, target.subtract(&copy.executed().await?));
     task.progress
         .report("waiting for the archive to have the site's transactions".to_owned());
-    let (before, deadline) = (
-        bucket.entry(manifest.entry_before).await?,
-        Instant::now() + ARCHIVER_TIMEOUT,
-    );
+    let before = bucket.entry(manifest.entry_before).await?;
+    let mut deadline = outage::Deadline::after(ARCHIVER_TIMEOUT);
     let mut head = before.clone();
     while !head.end.contains(&missing) {
         ensure!(
-            !outage::has_expired(deadline, bucket),
+            !deadline.has_expired(bucket).await,
             "the archive lacks {}",
             missing.subtract(&head.end)
         );

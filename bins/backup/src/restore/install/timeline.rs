@@ -23,6 +23,8 @@ const OWNER_SILENCE: Duration = Duration::from_secs(15);
 const ARCHIVER_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// For a wait that can be part of the write outage.
+const FENCED_POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Fails unless the group may continue its archive. Returns the head if the restore takes it over from another group.
 pub(super) async fn check_ownership(task: &Task, source: &Bucket) -> Result<Option<Entry>> {
@@ -40,8 +42,8 @@ pub(super) async fn check_ownership(task: &Task, source: &Bucket) -> Result<Opti
     task.progress.report(format!(
         "checking that the former group {former} no longer writes the archive"
     ));
-    let deadline = Instant::now() + OWNER_SILENCE;
-    while !outage::has_expired(deadline, bucket) {
+    let mut deadline = outage::Deadline::after(OWNER_SILENCE);
+    while !deadline.has_expired(bucket).await {
         sleep(POLL_INTERVAL).await;
         require_abandoned(task, Some(&head)).await?;
     }
@@ -64,7 +66,7 @@ pub(super) async fn require_abandoned(task: &Task, head: Option<&Entry>) -> Resu
 /// the archive is complete.
 pub(super) async fn wait_out_outage(task: &Task) -> Result<()> {
     let clients = &task.clients;
-    clients.bucket.head().await?;
+    clients.bucket.prepare().await?;
     let group = clients.group().await?;
     if clients.bucket.last_outage().is_none() || group.status.active_site.is_none() {
         return Ok(());
@@ -85,12 +87,12 @@ pub(super) async fn wait_out_outage(task: &Task) -> Result<()> {
 /// Records a promotion from just before the claim, which may have discarded archived transactions. The archiver begins no
 /// section under the claim.
 pub(super) async fn record_last_promotion(task: &Task, group: &Group) -> Result<()> {
-    let deadline = Instant::now() + ARCHIVER_TIMEOUT;
+    let mut deadline = outage::Deadline::after(ARCHIVER_TIMEOUT);
     while let Some(head) = own_head(task, group).await?
         && let Ok(Some(next)) = head.successor().follow(&Promotion::all(group))
     {
         match archiver::begin_section(&task.clients, &head, &next).await {
-            Err(error) if outage::has_expired(deadline, &task.clients.bucket) => return Err(error),
+            Err(error) if deadline.has_expired(&task.clients.bucket).await => return Err(error),
             Ok(()) | Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
@@ -105,7 +107,7 @@ pub(super) async fn require_archived(task: &Task, group: &Group, present: &GtidS
     }
     task.progress
         .report("waiting for the archive to have the group's transactions".to_owned());
-    let deadline = Instant::now() + ARCHIVER_TIMEOUT;
+    let mut deadline = outage::Deadline::after(ARCHIVER_TIMEOUT);
     let problem = loop {
         let Some(head) = own_head(task, group).await? else {
             return Ok(Some(format!(
@@ -124,10 +126,10 @@ pub(super) async fn require_archived(task: &Task, group: &Group, present: &GtidS
             }
             break "no base backup leads to the group's present state (wait for a running one, or take one)".to_owned();
         }
-        if outage::has_expired(deadline, &task.clients.bucket) {
+        if deadline.has_expired(&task.clients.bucket).await {
             break format!("the archive lacks {missing}");
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(FENCED_POLL_INTERVAL).await;
     };
     ensure!(
         may_discard_unarchived(task),
