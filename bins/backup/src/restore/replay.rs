@@ -18,8 +18,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use crate::progress::Progress;
-use crate::scratch::Scratch;
 use crate::scratch::check::Scope;
+use crate::scratch::{Scratch, federated};
 use crate::sql;
 use crate::table::Table;
 
@@ -64,6 +64,7 @@ pub(crate) async fn replay(
              server is not; set the environment variable TZ of bloodraven-backup"
         );
     }
+    let has_substitutes = !replays.is_empty() && federated::detach(scratch).await?;
     let is_incomplete = !backup.incomplete_tables.is_empty();
     if is_incomplete {
         // MySQL cannot limit this to some tables, and a filter would also skip their DDL.
@@ -98,6 +99,9 @@ pub(crate) async fn replay(
     }
     if is_incomplete {
         check_skipped_rows(scratch, backup, scope, progress).await?;
+    }
+    if has_substitutes {
+        federated::attach(scratch).await?;
     }
     Ok(())
 }

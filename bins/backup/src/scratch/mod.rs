@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod disk;
+pub(crate) mod federated;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -316,6 +317,14 @@ impl Scratch {
         Ok(())
     }
 
+    /// The option also applies to later starts.
+    async fn restart_with(&mut self, option: &str) -> Result<()> {
+        shut_down(&mut self.process, &self.launcher).await?;
+        self.launcher.options.push(option.to_owned());
+        *self = self.launcher.clone().start().await?;
+        Ok(())
+    }
+
     /// Shuts the server down cleanly, and removes its identity from the data directory.
     pub(crate) async fn stop(mut self) -> Result<Launcher> {
         self.session
@@ -323,17 +332,21 @@ impl Scratch {
             .await?;
         // An open session would delay the shutdown by two seconds.
         self.session.close().await;
-        let id = self.process.id().context("the scratch server has exited")?;
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(id.cast_signed()), nix::sys::signal::SIGTERM)?;
-        let status = self.process.wait().await?;
-        ensure!(
-            status.success(),
-            "the scratch server did not stop cleanly: {}",
-            self.launcher.logged_errors()
-        );
+        shut_down(&mut self.process, &self.launcher).await?;
         std::fs::remove_file(self.launcher.data.join("auto.cnf"))?;
         Ok(self.launcher)
     }
+}
+
+async fn shut_down(process: &mut Child, launcher: &Launcher) -> Result<()> {
+    let id = process.id().context("the scratch server has exited")?;
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(id.cast_signed()), nix::sys::signal::SIGTERM)?;
+    ensure!(
+        process.wait().await?.success(),
+        "the scratch server did not stop cleanly: {}",
+        launcher.logged_errors()
+    );
+    Ok(())
 }
 
 /// Becomes `program`, which the kernel kills when `parent` dies. An orphan would keep its port and its donor.

@@ -133,17 +133,32 @@ async fn a_replay_has_the_servers_plugins() -> TestResult {
     Ok(stack.down().await?)
 }
 
-/// A new `FEDERATED` table, which no replay can create, leads to a base backup from which the later writes are restored.
+/// A replay follows the DDL of `FEDERATED` tables, and changes no row on their server.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_federated_table_does_not_stop_the_backups() -> TestResult {
+    const DESCRIPTION: &str = "SELECT CONCAT((SELECT COUNT(*) FROM app.far), ' ', GROUP_CONCAT(event_object_table)) \
+        FROM information_schema.triggers WHERE trigger_schema = 'app'";
     let mut options = options("federated").with_backup(Storage::Directory);
     options.lab.mysqld_config.push("federated=ON".to_owned());
     let stack = start(options).await?;
-    let address = stack.lab().site(ORD)?.address();
-    let create =
-        format!("CREATE TABLE app.far (id INT) ENGINE = FEDERATED, CONNECTION = 'mysql://nobody@{address}/app/orders'");
+    // Replicas repeat each write to the remote table, so it takes duplicates.
+    let definition = format!(
+        "(id INT) ENGINE = FEDERATED, CONNECTION = 'mysql://guest@{}/app/remote'",
+        stack.lab().site(IAD)?.address()
+    );
+    let create = format!(
+        "USE app; CREATE TABLE remote (id INT); CREATE USER guest; GRANT ALL ON remote TO guest; CREATE TABLE far {definition};
+         CREATE TRIGGER noted BEFORE INSERT ON far FOR EACH ROW SET @id = NEW.id; CREATE TABLE gone {definition}"
+    );
     as_root(&stack, IAD, &[&create]).await?;
-    insert(&stack, IAD, 1).await?;
+    stack.wait_until_archived().await?;
+    let changes = "USE app; INSERT INTO far VALUES (1); RENAME TABLE far TO moved; DROP TABLE gone;
+        CREATE TABLE far (id INT PRIMARY KEY); INSERT INTO far VALUES (1), (2)";
+    as_root(&stack, IAD, &[changes]).await?;
+    eventually("each site's write", SCENARIO_TIMEOUT, async || {
+        Ok((select(&stack, IAD, "COUNT(*) FROM app.remote").await? == "3").then_some(()))
+    })
+    .await?;
     stack.wait_until_archived().await?;
     let extraction = stack.extract(&[]).await?;
     assert_eq!(
@@ -152,5 +167,15 @@ async fn a_federated_table_does_not_stop_the_backups() -> TestResult {
         "{}",
         extraction.stderr
     );
+    let server = stack
+        .start_plain_server(&extraction.directory, &["--federated"])
+        .await?;
+    let (mut copy, mut primary) = (server.connect().await?, stack.lab().mysql(IAD).await?);
+    assert_eq!(copy.query::<String, _>(DESCRIPTION).await?, ["2 moved"]);
+    for query in ["SHOW CREATE TABLE app.moved", "SHOW FULL TABLES IN app"] {
+        let expected: Vec<(String, String)> = primary.query(query).await?;
+        assert_eq!(copy.query::<(String, String), _>(query).await?, expected);
+    }
+    drop((copy, primary, server));
     Ok(stack.down().await?)
 }
