@@ -142,7 +142,8 @@ impl Launcher {
     /// Adds the memory, the appliers and the plugins for a replay. The configured options take precedence.
     pub(crate) fn for_replay(mut self, config: &BackupSection, plugins: &BTreeSet<String>) -> Result<Self> {
         let chunks = config.scratch_memory_bytes.saturating_sub(OVERHEAD_BYTES) / 4 * 3 / POOL_CHUNK_BYTES;
-        // An applier spends part of its time waiting for pages.
+        // An applier spends part of its time waiting for pages. Commits in any order would save a third of the time, but
+        // only the source's order corrects a dependency that its binary log does not record.
         let appliers = std::thread::available_parallelism().map_or(1, usize::from) * 4;
         let mut options = vec![
             format!("--innodb-buffer-pool-size={}", chunks.max(1) * POOL_CHUNK_BYTES),
