@@ -77,7 +77,7 @@ impl Bucket {
         self.write_head(entry).await
     }
 
-    /// Records a later `complete_to` for the latest entry, so that an idle group adds no entries.
+    /// Records a later `complete_to` for the latest entry, so that an idle group need not add entries.
     ///
     /// # Errors
     /// [`BucketError::Conflict`] if it is no longer the latest.

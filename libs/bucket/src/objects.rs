@@ -74,6 +74,11 @@ impl Bucket {
         &self.url
     }
 
+    /// False once the store has shown that it keeps each version of an object, or refuses to replace one.
+    pub fn replaces_objects(&self) -> bool {
+        !self.detected.is_versioned.load(Ordering::Relaxed) && !self.detected.is_immutable.load(Ordering::Relaxed)
+    }
+
     /// Marks the prefix as an archive, and checks that the server honours conditional writes.
     ///
     /// # Errors
@@ -215,12 +220,7 @@ impl Bucket {
         unique_name: &str,
         document: &impl Serialize,
     ) -> Result<(), BucketError> {
-        let Detected {
-            is_versioned,
-            is_immutable,
-            ..
-        } = &*self.detected;
-        let may_replace = !is_versioned.load(Ordering::Relaxed) && !is_immutable.load(Ordering::Relaxed);
+        let may_replace = self.replaces_objects();
         if may_replace {
             match self.write_document(name, document, PutMode::Overwrite).await {
                 Err(BucketError::Access { .. }) => {}
@@ -232,7 +232,7 @@ impl Bucket {
             created => created?,
         }
         // Only a store that accepts a new object has refused the replacement as such.
-        is_immutable.fetch_or(may_replace, Ordering::Relaxed);
+        self.detected.is_immutable.fetch_or(may_replace, Ordering::Relaxed);
         Ok(())
     }
 

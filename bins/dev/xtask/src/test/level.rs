@@ -75,10 +75,11 @@ pub(crate) const SERVER_TARGETS: [&str; 13] = [
 
 /// Name prefixes of tests with an external dependency, and the environment variable that provides it. These tests are
 /// marked `#[ignore]`: they count as skipped unless the variable is set.
-const EXTERNAL_DEPENDENCIES: [(&str, &str); 3] = [
+const EXTERNAL_DEPENDENCIES: [(&str, &str); 4] = [
     ("browser_", "BLOODRAVEN_CHROME"),
     ("real_dragonfly_", DRAGONFLY_VARIABLE),
     ("chaos_mesh_", "BLOODRAVEN_CHAOS_MESH"),
+    ("earlier_release_", "BLOODRAVEN_EARLIER_ARCHIVER"),
 ];
 
 /// Returns the name prefixes of the tests whose external dependency is available.

@@ -14,3 +14,4 @@ mod schemas;
 mod search;
 mod space;
 mod tables;
+mod upgrade;
