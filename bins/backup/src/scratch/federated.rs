@@ -1,9 +1,9 @@
 //! Replaces `FEDERATED` tables with `BLACKHOLE` tables for the length of a replay.
 //!
 //! Their rows are on another server, which a replay must not change again. A replication filter would also skip their DDL,
-//! and the rows of a later table with the same name. The engine is enabled only while no transaction is replayed.
+//! and the rows of a later table with the same name. The engine is enabled for the replay only once no table can use it.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use bloodraven_mysql::Administrator;
 use bloodraven_types::sql::quoted;
 
@@ -11,6 +11,9 @@ use super::Scratch;
 use crate::sql;
 use crate::table::Table;
 use crate::table::dependents::Trigger;
+
+/// `ER_FOREIGN_DATA_STRING_INVALID_CANT_CREATE`, the error for a table whose `SERVER` was dropped.
+const UNKNOWN_SERVER: u16 = 1432;
 
 /// How a definition shows what a table is.
 #[derive(Clone, Copy)]
@@ -29,16 +32,17 @@ const SUBSTITUTE: Form = Form {
     connection: " CONNECTION='bloodraven-replay:",
 };
 
-/// Returns whether there are substitutes. The server has then been restarted.
+/// Returns whether there are such tables. The server has then been restarted.
 pub(crate) async fn detach(scratch: &mut Scratch) -> Result<bool> {
     if list(&mut scratch.session, ORIGINAL).await?.is_empty() {
         return Ok(false);
     }
+    scratch.restart_with("--federated=ON").await?;
     replace_all(scratch, ORIGINAL, SUBSTITUTE).await?;
     Ok(true)
 }
 
-/// Turns the remaining substitutes back, and restarts the server.
+/// Turns the remaining substitutes back. A restart here would empty the `MEMORY` tables.
 pub(crate) async fn attach(scratch: &mut Scratch) -> Result<()> {
     replace_all(scratch, SUBSTITUTE, ORIGINAL).await
 }
@@ -51,14 +55,13 @@ async fn list(session: &mut Administrator, Form { engine, .. }: Form) -> Result<
 }
 
 async fn replace_all(scratch: &mut Scratch, from: Form, to: Form) -> Result<()> {
-    scratch.restart_with("--federated=ON").await?;
     for table in list(&mut scratch.session, from).await? {
         let mut session = scratch.connect().await?;
         let replaced = replace(&mut session, &table, from, to).await;
         replaced.with_context(|| format!("cannot recreate the FEDERATED table {table}"))?;
         session.close().await;
     }
-    scratch.restart_with("--federated=OFF").await
+    Ok(())
 }
 
 async fn replace(session: &mut Administrator, table: &Table, from: Form, to: Form) -> Result<()> {
@@ -66,11 +69,15 @@ async fn replace(session: &mut Administrator, table: &Table, from: Form, to: For
         .query("SET sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES'")
         .await?;
     let definition = match table.exact_definition(session).await {
-        // A table whose server was dropped cannot be opened, and so has not been written to either.
-        Err(error) if sql::error_code(&error).is_some() && from.engine == ORIGINAL.engine => return Ok(()),
+        // It cannot be opened, and `CREATE SERVER` is not logged, so the replay can only drop it.
+        Err(error) if sql::error_code(&error) == Some(UNKNOWN_SERVER) => return Ok(()),
         definition => definition?,
     };
     let Some(definition) = convert(&definition, from, to) else {
+        ensure!(
+            from.engine == SUBSTITUTE.engine,
+            "its definition has no connection string"
+        );
         return Ok(());
     };
     let triggers = Trigger::list(session, table).await?;
@@ -79,18 +86,16 @@ async fn replace(session: &mut Administrator, table: &Table, from: Form, to: For
         "SELECT options LIKE '%READ ONLY=1%' FROM information_schema.schemata_extensions WHERE schema_name = {}",
         quoted(&table.schema)
     );
-    let read_only: u8 = sql::value(session, &read_only).await?;
-    session
-        .query(&format!(
-            "ALTER SCHEMA {schema} READ ONLY = 0; DROP TABLE {name}; CREATE TABLE {name} {definition}"
-        ))
-        .await?;
-    for statement in triggers.iter().flat_map(|trigger| &trigger.create) {
-        session.query(statement).await?;
+    let mut statements = vec![format!("DROP TABLE {name}; CREATE TABLE {name} {definition}")];
+    statements.extend(triggers.into_iter().flat_map(|trigger| trigger.create));
+    // `ALTER SCHEMA` would wait for a prepared XA transaction, which a read-only schema cannot have.
+    if sql::value::<u8>(session, &read_only).await? == 1 {
+        statements.insert(0, format!("ALTER SCHEMA {schema} READ ONLY = 0"));
+        statements.push(format!("ALTER SCHEMA {schema} READ ONLY = 1"));
     }
-    session
-        .query(&format!("ALTER SCHEMA {schema} READ ONLY = {read_only}"))
-        .await?;
+    for statement in statements {
+        session.query(&statement).await?;
+    }
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use bloodraven_stack::{Component, Storage};
 use bloodraven_types::backup::{OperationPhase, RestoreRequest};
 use mysql_async::prelude::Queryable as _;
 
-use super::checks::{Contents, assert_refused, assert_restores, start};
+use super::checks::{Contents, assert_refused, assert_restores, commit, start};
 use super::in_place::{ALL_SITES, assert_warns, restore, select};
 use super::refusals::back_up;
 use crate::fleet::fixture::*;
@@ -133,7 +133,7 @@ async fn a_replay_has_the_servers_plugins() -> TestResult {
     Ok(stack.down().await?)
 }
 
-/// A replay follows the DDL of `FEDERATED` tables, and changes no row on their server.
+/// A replay follows the DDL of `FEDERATED` tables, changes no row on their server, and keeps the state of other engines.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_federated_table_does_not_stop_the_backups() -> TestResult {
     const DESCRIPTION: &str = "SELECT CONCAT((SELECT COUNT(*) FROM app.far), ' ', GROUP_CONCAT(event_object_table)) \
@@ -150,9 +150,25 @@ async fn a_federated_table_does_not_stop_the_backups() -> TestResult {
         "USE app; CREATE TABLE remote (id INT); CREATE USER guest; GRANT ALL ON remote TO guest; CREATE TABLE far {definition};
          CREATE TRIGGER noted BEFORE INSERT ON far FOR EACH ROW SET @id = NEW.id; CREATE TABLE gone {definition}"
     );
-    as_root(&stack, IAD, &[&create]).await?;
+    // These statements are not logged.
+    let on_each_site = async |statement: &str| -> TestResult {
+        let unfenced = format!("SET GLOBAL super_read_only = OFF; {statement}; SET GLOBAL super_read_only = ON");
+        for site in ALL_SITES {
+            catch_up(&stack, site, IAD).await?;
+            as_root(&stack, site, &[if site == IAD { statement } else { &unfenced }]).await?;
+        }
+        Ok(())
+    };
+    on_each_site("CREATE SERVER lost FOREIGN DATA WRAPPER mysql OPTIONS (HOST '127.0.0.1', PORT 1, DATABASE 'app')")
+        .await?;
+    let orphan = "CREATE TABLE orphan (id INT) ENGINE = FEDERATED, CONNECTION = 'lost/remote'";
+    as_root(&stack, IAD, &[&format!("{create}; {orphan}")]).await?;
+    on_each_site("DROP SERVER lost").await?;
     stack.wait_until_archived().await?;
-    let changes = "USE app; INSERT INTO far VALUES (1); RENAME TABLE far TO moved; DROP TABLE gone;
+    // The base backup after the gap may have begun before the last of these.
+    assert_eq!(back_up(&stack).await?.phase, OperationPhase::Succeeded);
+    let changes = "USE app; INSERT INTO far VALUES (1); RENAME TABLE far TO moved; DROP TABLE gone, orphan;
+        CREATE TABLE fast (id INT) ENGINE = MEMORY; INSERT INTO fast VALUES (7);
         CREATE TABLE far (id INT PRIMARY KEY); INSERT INTO far VALUES (1), (2)";
     as_root(&stack, IAD, &[changes]).await?;
     eventually("each site's write", SCENARIO_TIMEOUT, async || {
@@ -177,5 +193,15 @@ async fn a_federated_table_does_not_stop_the_backups() -> TestResult {
         assert_eq!(copy.query::<(String, String), _>(query).await?, expected);
     }
     drop((copy, primary, server));
+
+    let prepare = "XA START 'x'; INSERT INTO app.far VALUES (3); XA END 'x'; XA PREPARE 'x'";
+    as_root(&stack, IAD, &[prepare]).await?;
+    let gtid = commit(&stack, IAD, "XA COMMIT 'x'").await?;
+    run(
+        &stack,
+        &format!("restore orders --table app.fast --into restored_one --before {gtid}"),
+    )
+    .await?;
+    assert_eq!(select(&stack, IAD, "id FROM restored_one.fast").await?, "7");
     Ok(stack.down().await?)
 }
