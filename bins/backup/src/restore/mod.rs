@@ -24,7 +24,7 @@ use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::text::counted;
 use bloodraven_types::{ConfigDuration, Timestamp};
 use futures::TryStreamExt as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::install::{PlannedBackup, has_had_accounts};
 use self::planning::Planned;
@@ -233,7 +233,7 @@ async fn present_transactions(clients: &Clients, group: &Group) -> GtidSet {
 /// The mistake may be seconds old, and the archive may not know yet that a failover has discarded its last transactions.
 async fn wait_for_archiver(task: &Task, bucket: &Bucket, request: &RestoreRequest, present: &GtidSet) -> Result<()> {
     let time = request.time.as_deref().and_then(|time| time.parse().ok());
-    let mut deadline = outage::Deadline::after(CATCH_UP_TIMEOUT);
+    let (start, mut deadline) = (Instant::now(), outage::Deadline::after(CATCH_UP_TIMEOUT));
     while let Some(head) = bucket.head().await? {
         let group = task.clients.group().await?;
         let Ok(promotion) = head.follow(&Promotion::all(&group)) else {
@@ -253,7 +253,18 @@ async fn wait_for_archiver(task: &Task, bucket: &Bucket, request: &RestoreReques
         if (is_complete && promotion.is_none()) || bucket.url() != task.clients.bucket.url() {
             break;
         }
-        if deadline.has_expired(bucket).await {
+        let has_point = match Point::try_from(request)? {
+            Point::Backup => true,
+            Point::Before(gtid) => head.end.contains(&gtid),
+            Point::Latest | Point::Time(_) => false,
+        };
+        // Later transactions only complete the plan's lists, which is not worth waiting out an outage.
+        let has_expired = if has_point && promotion.is_none() {
+            start.elapsed() > CATCH_UP_TIMEOUT
+        } else {
+            deadline.has_expired(bucket).await
+        };
+        if has_expired {
             task.progress
                 .warn("the archive lacks the group's latest transactions".to_owned());
             ensure!(

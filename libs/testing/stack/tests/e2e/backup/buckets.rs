@@ -29,7 +29,7 @@ async fn operations_outlast_an_outage_of_seaweedfs() -> TestResult {
     Box::pin(outlast_outages("bucket-seaweedfs", Storage::Seaweedfs)).await
 }
 
-/// A restore outlasts a minute in which the bucket serves reads but throttles writes, and the group stays writable meanwhile.
+/// While the bucket throttles writes for a minute, the group stays writable, a dry run succeeds, and a restore waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_outlasts_throttled_writes() -> TestResult {
     let stack = start(options("bucket-throttled").with_backup(Storage::S3)).await?;
@@ -48,6 +48,14 @@ async fn a_restore_outlasts_throttled_writes() -> TestResult {
     stack.restart(Component::Backup).await?;
     insert(&stack, IAD, 5).await?;
     let request = make_mistake(&stack, IAD, "DELETE FROM app.orders").await?;
+    stack.wait_until_archived().await?;
+    is_throttled.store(true, Ordering::Relaxed);
+    insert(&stack, IAD, 1).await?;
+    let id = stack.request_restore(OperationKind::DryRun, request.clone()).await?;
+    tokio::time::timeout(SCENARIO_TIMEOUT * 2, stack.wait_for_success(&id)).await??;
+    is_throttled.store(false, Ordering::Relaxed);
+    stack.wait_until_archived().await?;
+
     let seen = stack.logs(Component::Backup).len();
     let id = stack.request_restore(OperationKind::Restore, request).await?;
     stack.wait_for_step(seen, "Downloading").await?;
