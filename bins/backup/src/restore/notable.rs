@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use bloodraven_archive::Notable;
+use bloodraven_archive::{Entry, Notable};
 use bloodraven_bucket::Bucket;
 use bloodraven_mysql::binlog::is_about_accounts;
 use bloodraven_types::backup::NotableTransaction;
 use futures::TryStreamExt as _;
+use jiff::Timestamp;
 
 use super::planning::Planned;
 use crate::progress::Progress;
@@ -100,22 +101,77 @@ async fn collect(
     around: Duration,
     found: &mut Vec<(u64, Notable)>,
 ) -> Result<()> {
-    let is_near = |time: jiff::Timestamp| time.duration_since(planned.plan.time).unsigned_abs() <= around;
+    let is_near = |time: Timestamp| time.duration_since(planned.plan.time).unsigned_abs() <= around;
     let (mut entries, mut count) = (bucket.entries(numbers), 0);
     while count <= MAX_ON_EACH_SIDE
         && let Some(entry) = entries.try_next().await?
     {
-        let Some(segment) = entry.segment else { continue };
-        let surviving = planned.outline.surviving(entry.number, &segment.gtids);
-        for notable in segment.notable {
-            if surviving.contains(&notable.commit.gtid) && is_near(notable.commit.time) {
-                count += usize::from(planned.plan.expected.contains(&notable.commit.gtid) != is_forward);
-                found.push((entry.number, notable));
+        let is_last = ends_scan(&entry, planned.plan.time, around, is_forward);
+        if let Some(segment) = entry.segment {
+            let surviving = planned.outline.surviving(entry.number, &segment.gtids);
+            for notable in segment.notable {
+                if surviving.contains(&notable.commit.gtid) && is_near(notable.commit.time) {
+                    count += usize::from(planned.plan.expected.contains(&notable.commit.gtid) != is_forward);
+                    found.push((entry.number, notable));
+                }
             }
         }
-        if !is_near(segment.latest_time) && (segment.latest_time > planned.plan.time) == is_forward {
+        if is_last {
             break;
         }
     }
     Ok(())
+}
+
+/// Whether the entries beyond this one have no transaction within `around` of the point. An idle group's have no segment.
+pub(super) fn ends_scan(entry: &Entry, point: Timestamp, around: Duration, is_forward: bool) -> bool {
+    let reached = match &entry.segment {
+        Some(segment) => Some(segment.latest_time),
+        None if is_forward => entry.complete_to,
+        None => entry.last.as_ref().map(|commit| commit.time),
+    };
+    reached.is_some_and(|time| time.duration_since(point).unsigned_abs() > around && (time > point) == is_forward)
+}
+
+#[cfg(test)]
+mod tests {
+    use bloodraven_archive::{Commit, Owner, Promotion};
+    use bloodraven_gtid::GtidSet;
+
+    use super::*;
+
+    /// An entry of an idle group ends a scan once the transactions beyond it are too distant.
+    #[test]
+    fn an_idle_entry_can_end_a_scan() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let primary = Promotion {
+            site: String::new(),
+            server_uuid: String::new(),
+            gtid_set: GtidSet::new(),
+        };
+        let owner = Owner {
+            group: String::new(),
+            uid: String::new(),
+        };
+        let mut entry = Entry::first(owner, primary, GtidSet::new(), at(0));
+        (entry.last, entry.complete_to) = (
+            Some(Commit {
+                gtid: GtidSet::new(),
+                time: at(100),
+            }),
+            Some(at(500)),
+        );
+        for (point, is_forward, expected) in [
+            (100, true, true),
+            (490, true, false),
+            (110, false, false),
+            (505, false, true),
+        ] {
+            assert_eq!(
+                ends_scan(&entry, at(point), Duration::from_secs(60), is_forward),
+                expected,
+                "{point}"
+            );
+        }
+    }
 }

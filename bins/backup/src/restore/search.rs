@@ -12,7 +12,7 @@ use bloodraven_types::backup::NotableTransaction;
 use futures::TryStreamExt as _;
 use jiff::Timestamp;
 
-use super::notable::{MAX_ON_EACH_SIDE, describe};
+use super::notable::{MAX_ON_EACH_SIDE, describe, ends_scan};
 use super::planning::Planned;
 use crate::progress::Progress;
 
@@ -57,11 +57,10 @@ pub(super) async fn list(
         let mut entries = bucket.entries(numbers);
         while let Some(entry) = entries.try_next().await? {
             progress.report(format!("searching journal entry {}", entry.number));
-            let Some(segment) = entry.segment else { continue };
-            found = found.read(bucket, planned, entry.number, &segment).await?;
-            if segment.latest_time.duration_since(point).unsigned_abs() > around
-                && (segment.latest_time > point) == is_forward
-            {
+            if let Some(segment) = &entry.segment {
+                found = found.read(bucket, planned, entry.number, segment).await?;
+            }
+            if ends_scan(&entry, point, around, is_forward) {
                 break;
             }
         }
