@@ -210,7 +210,10 @@ impl<'a> Target<'a> {
              UPDATE {record} SET part = '{part}', loaded = 0",
             one.definition
         ))
-        .await?;
+        .await
+        .context(
+            "the primary has not created the table; if it rejects the definition, use `bloodraven-backup extract`",
+        )?;
         Ok(0)
     }
 
