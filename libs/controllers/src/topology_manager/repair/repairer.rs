@@ -8,7 +8,7 @@ use crate::topology_manager::repair::{self, Blocked};
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::without_writer::WriteOutage;
 use bloodraven_failover::repair::{ObservedState, RepairDecision, Resolution, choose_repair};
-use bloodraven_ports::{Clock, GroupStore, LeaseStore, Ports, Sidecars};
+use bloodraven_ports::{Clock, GroupStore, LeaseStore, Ports, Sidecars, StoreError};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{EventReason, SiteName, WriteLease};
 use tokio::sync::watch;
@@ -206,6 +206,9 @@ impl<P: Ports, K: Sidecars> Repairer<P, K> {
     }
 }
 
+/// A write conflict is no obstacle: the next pass reads the group again.
 fn blocked_reason<T>(done: Result<T, Blocked>) -> Option<String> {
-    done.err().map(|blocked| blocked.to_string())
+    done.err()
+        .filter(|blocked| !matches!(blocked, Blocked::Store(StoreError::Conflict { .. })))
+        .map(|blocked| blocked.to_string())
 }

@@ -78,6 +78,9 @@ pub(super) async fn assert_restored(stack: &Stack, sites: &[&str], rows: u64) ->
         );
     }
     assert!(events(stack, "DataLossDetected").await?.is_empty());
+    for event in events(stack, "NoPrimaryDetected").await? {
+        assert!(!event.message.contains("changed since"), "{}", event.message);
+    }
     assert_eq!(group.base.status.emergency.and_then(|run| run.lost_gtid), None);
     let primary = stack.active_site().await?;
     assert_eq!(writable_sites(stack).await?, [primary.as_str()]);
