@@ -2,6 +2,7 @@
 
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::restore::{deferred, record};
+use bloodraven_failover::view::primary;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::SiteName;
 use bloodraven_types::enums::ReclonePhase;
@@ -31,7 +32,9 @@ pub(super) async fn follow(attempt: &impl Attempt) -> Result<Vec<SiteName>> {
                     "the reclone of \"{site}\" has failed: {message}"
                 )));
             }
-            if !latest.phase.is_terminal() && clock.now() < reclone::deadline(&group, latest) {
+            // Without a primary, the reclone may have to wait for an administrator.
+            let has_primary = primary::observed(&group).is_some();
+            if has_primary && !latest.phase.is_terminal() && clock.now() < reclone::deadline(&group, latest) {
                 attempt.report(format!("writes have resumed; \"{site}\": {message}"));
                 last_active = clock.monotonic();
             }
