@@ -100,10 +100,14 @@ impl EndState {
         clients: Clients,
         observer: Observer,
     ) -> anyhow::Result<Outcome> {
-        if scenario.fills_disk() {
-            tokio::time::sleep(DISK_RETRY_INTERVAL.saturating_sub(self.healed.elapsed())).await;
+        let mut recovered = wait_for_recovery(group, &clients, self.healed, scenario.bounds.whole_again).await;
+        if recovered.is_ok()
+            && scenario.fills_disk()
+            && let Some(until_retry) = DISK_RETRY_INTERVAL.checked_sub(self.healed.elapsed())
+        {
+            tokio::time::sleep(until_retry).await;
+            recovered = wait_for_recovery(group, &clients, self.healed, scenario.bounds.whole_again).await;
         }
-        let recovered = wait_for_recovery(group, &clients, self.healed, scenario.bounds.whole_again).await;
         let ended = clients.now();
         if recovered.is_ok()
             && let Err(error) = clients.wait_for_proxied_writes().await
