@@ -30,12 +30,19 @@ pub async fn read_run(connection: &Connection, group: &GroupKey, run_id: Option<
     };
     let stream = connection.jetstream.get_stream(STREAM).await;
     let stream = stream.map_err(|error| failed("find it")(error.into()))?;
-    let config = OrderedConfig {
+    let config = |name| OrderedConfig {
+        name,
         filter_subject: group_subjects(group),
         deliver_policy: DeliverPolicy::All,
         ..OrderedConfig::default()
     };
-    let consumer = stream.create_consumer(config).await;
+    // The last token of an inbox is unique.
+    let name = connection.client.new_inbox().rsplit('.').next().map(str::to_owned);
+    let consumer = match stream.create_consumer(config(name)).await {
+        // The permissions of release 0.3.0 and earlier allow only a consumer that the server names.
+        Err(_) => stream.create_consumer(config(None)).await,
+        created => created,
+    };
     let consumer = consumer.map_err(|error| failed("read it")(error.into()))?;
     let mut pending = consumer.cached_info().num_pending;
     let messages = consumer.messages().await;

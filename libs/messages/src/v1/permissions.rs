@@ -1,16 +1,16 @@
 //! NATS permissions: each client is limited to the subjects that it needs. This module also generates the server
 //! configuration.
 //!
-//! A client that could change the stream, or read it other than through its consumer, could make the server itself
-//! publish a command. Only the controller that sends commands therefore manages the stream, and no user has access to
-//! `DIRECT.GET`.
+//! The server does not check the subject to which it sends a reply. A client that could change the stream, or get a message
+//! without the API's wrapper, could therefore make the server itself publish a command. Only the controller that sends
+//! commands manages the stream, and no user has access to `DIRECT.GET`.
 
 use std::fmt::{self, Write as _};
 
 use super::inquiry::{cache_inquiry, program_presence, rights_inquiry, wildcard_subjects};
 use super::names::Kind;
 use super::parts::{PARTS, Part, Role};
-use super::subject::{STREAM, SubjectFilter, encode_token};
+use super::subject::{STREAM, STREAM_SUBJECTS, SubjectFilter, encode_token};
 
 /// The subject prefix of the JetStream API.
 const JETSTREAM_API_PREFIX: &str = "$JS.API";
@@ -96,16 +96,19 @@ impl Part {
 }
 
 impl Permissions {
-    /// Allows reading through a server-named consumer, but never through a controller's durable consumer.
+    /// Allows the read-only commands of the NATS CLI. They read through consumers of their own, whose names are unknown.
     fn allow_stream_reads(&mut self) {
-        self.publish.extend([
-            format!("{JETSTREAM_API_PREFIX}.STREAM.INFO.{STREAM}"),
-            format!("{JETSTREAM_API_PREFIX}.CONSUMER.CREATE.{STREAM}"),
-            format!("{JETSTREAM_API_PREFIX}.CONSUMER.MSG.NEXT.{STREAM}.*"),
-        ]);
-        let owned = PARTS.iter().filter(|part| part.has_consumer());
+        self.subscribe.push(STREAM_SUBJECTS.to_owned());
+        let api = |request: &str| format!("{JETSTREAM_API_PREFIX}.{request}");
+        self.publish.extend(["STREAM.LIST", "STREAM.NAMES"].map(api));
+        let of_stream = ["STREAM.INFO", "STREAM.MSG.GET", "CONSUMER.LIST", "CONSUMER.NAMES"];
+        self.publish
+            .extend(of_stream.map(|request| api(&format!("{request}.{STREAM}"))));
+        self.publish.push(api(&format!("CONSUMER.INFO.{STREAM}.*")));
+        self.publish.extend(consumer_changes("*"));
+        let controllers = PARTS.iter().filter(|part| part.has_consumer());
         self.not_publish
-            .extend(owned.map(|part| format!("{JETSTREAM_API_PREFIX}.CONSUMER.MSG.NEXT.{STREAM}.{}", part.program)));
+            .extend(controllers.flat_map(|part| consumer_changes(part.program)));
     }
 }
 
@@ -122,9 +125,24 @@ fn consumer_subjects(durable: &str) -> Vec<String> {
         ["CREATE", "INFO", "DELETE", "MSG.NEXT"]
             .map(|verb| format!("{JETSTREAM_API_PREFIX}.CONSUMER.{verb}.{STREAM}.{durable}")),
     );
-    // Servers from 2.14 on can put their domain and a hash of the account before the stream.
-    subjects.extend(["", "*.*."].map(|origin| format!("$JS.ACK.{origin}{STREAM}.{durable}.>")));
+    subjects.extend(acknowledgements(durable));
     subjects
+}
+
+/// The subjects that create, update, delete or advance a consumer. A `CREATE` without a name in its subject is not among them:
+/// the server would take the name from the request, and update whichever consumer has it.
+fn consumer_changes(name: &str) -> Vec<String> {
+    let request = |verb: &str| format!("{JETSTREAM_API_PREFIX}.CONSUMER.{verb}.{STREAM}.{name}");
+    let mut subjects = Vec::from(["CREATE", "DELETE", "MSG.NEXT"].map(request));
+    // Clients append the consumer's filter.
+    subjects.push(format!("{}.>", request("CREATE")));
+    subjects.extend(acknowledgements(name));
+    subjects
+}
+
+/// Servers from 2.14 on can put their domain and a hash of the account before the stream.
+fn acknowledgements(consumer: &str) -> [String; 2] {
+    ["", "*.*."].map(|origin| format!("$JS.ACK.{origin}{STREAM}.{consumer}.>"))
 }
 
 /// The contents of `k8s/nats/permissions.conf`, with one user for each client. The committed file must match.
@@ -182,10 +200,9 @@ mod tests {
 
     fn publishers_of(subject: &str) -> Vec<&'static str> {
         let may = |part: &&Part| {
-            part.permissions()
-                .publish
-                .iter()
-                .any(|allowed| matches(allowed, subject))
+            let permissions = part.permissions();
+            let lists = |subjects: &[String]| subjects.iter().any(|listed| matches(listed, subject));
+            lists(&permissions.publish) && !lists(&permissions.not_publish)
         };
         PARTS.iter().filter(may).map(|part| part.program).collect()
     }
@@ -210,9 +227,12 @@ mod tests {
             ("$JS.API.STREAM.UPDATE.BLOODRAVEN_RUNS", &["status-writer"]),
             ("$JS.API.STREAM.CREATE.BLOODRAVEN_RUNS", &["status-writer"]),
             ("$JS.API.STREAM.DELETE.BLOODRAVEN_RUNS", &[]),
-            ("$JS.API.STREAM.MSG.GET.BLOODRAVEN_RUNS", &[]),
+            ("$JS.API.STREAM.MSG.GET.BLOODRAVEN_RUNS", &["kubectl-bloodraven"]),
+            ("$JS.API.STREAM.MSG.DELETE.BLOODRAVEN_RUNS", &[]),
             ("$JS.API.DIRECT.GET.BLOODRAVEN_RUNS", &[]),
+            ("$JS.API.CONSUMER.CREATE.BLOODRAVEN_RUNS", &[]),
             ("$JS.API.CONSUMER.CREATE.BLOODRAVEN_RUNS.fencer", &["fencer"]),
+            ("$JS.API.CONSUMER.DELETE.BLOODRAVEN_RUNS.fencer", &["fencer"]),
             ("$JS.ACK.BLOODRAVEN_RUNS.fencer.1.2.3.4.5", &["fencer"]),
             ("$JS.ACK._.hash.BLOODRAVEN_RUNS.fencer.1.2.3.4.5", &["fencer"]),
             ("bloodraven.v1.default.orders.fact.fenced", &["fencer"]),
