@@ -46,6 +46,10 @@ pub struct Server {
     pub enabled_events: u64,
     /// The groups whose mark is on any of the server's accounts.
     pub group_marks: BTreeSet<String>,
+    /// Whether a tablespace is encrypted.
+    pub has_encrypted_tables: bool,
+    /// The tablespaces, and the tables of other engines, that are not encrypted. Read only if another one is.
+    pub unencrypted: Vec<String>,
 }
 
 /// An account and its privileges.
@@ -95,7 +99,7 @@ pub struct Guard {
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
     /// The server returned this number of result sets, which is not one for each query.
-    #[error("expected 10 result sets, got {0}")]
+    #[error("expected 11 result sets, got {0}")]
     ResultSetCount(usize),
     /// The query for the server's state returned no row.
     #[error("the state query returned no row")]
@@ -146,6 +150,13 @@ pub fn fact_queries(users: &[&str]) -> String {
          AND event_name = 'lease_guard'"
             .to_owned(),
         "SHOW GLOBAL STATUS LIKE 'Ssl_server_not_after'".to_owned(),
+        "WITH spaces AS (SELECT DISTINCT SUBSTRING_INDEX(name, '#', 1) AS name, encryption FROM information_schema.innodb_tablespaces \
+         WHERE space_type IN ('Single', 'General') AND name NOT REGEXP '^(sys|bloodraven)/|/(#|fts_[0-9a-f]{16}_)') \
+         SELECT NULL AS name FROM spaces WHERE encryption = 'Y' UNION SELECT name FROM (SELECT name FROM spaces WHERE encryption = 'N' \
+         UNION SELECT CONVERT(CONCAT(table_schema, '/', table_name, ' (', engine, ')') USING utf8mb4) FROM information_schema.tables \
+         WHERE engine IN ('MyISAM', 'CSV', 'ARCHIVE') AND table_schema <> 'mysql') AS plain \
+         WHERE EXISTS (SELECT 1 FROM spaces WHERE encryption = 'Y') ORDER BY name"
+            .to_owned(),
     ]
     .join("; ")
 }
@@ -171,6 +182,7 @@ impl Server {
             state,
             guard,
             certificate,
+            tablespaces,
         ] = answers
         else {
             return Err(FactsError::ResultSetCount(answers.len()));
@@ -203,6 +215,9 @@ impl Server {
                 enabled: column_text(row, "status") == "ENABLED",
                 body: column_text(row, "body"),
             }),
+            // The encrypted tablespaces are represented by one row without a name.
+            has_encrypted_tables: !tablespaces.is_empty(),
+            unencrypted: tablespaces.iter().filter_map(|row| row.get("name")?.clone()).collect(),
             certificate_end: certificate
                 .first()
                 .map(|row| column_text(row, "value"))

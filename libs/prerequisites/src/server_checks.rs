@@ -2,7 +2,7 @@
 
 use crate::plan::Need;
 use crate::survey::{Survey, View};
-use crate::{accounts, channel, gtid, guard, identity, mark, remedies, variables};
+use crate::{accounts, channel, encryption, gtid, guard, identity, mark, remedies, variables};
 
 /// Finds every prerequisite that the servers do not meet.
 pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
@@ -21,6 +21,7 @@ pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
     for (site, server) in survey.servers {
         found.extend(variables::find_needs(&view, site, server));
         found.extend(accounts::find_needs(&view, site, server));
+        found.extend(encryption::find_needs(site, server));
     }
     found.extend(gtid::find_needs(&view));
     for (site, server) in survey.servers {

@@ -39,6 +39,8 @@ pub struct ServerSettings {
     pub replication_login_writes: bool,
     /// When a session other than Bloodraven's last set `sql_log_bin`, by the server's clock. Only a primary is checked.
     pub last_unlogged_session: Option<Timestamp>,
+    /// Encrypted tablespaces for which the keyring had no valid key when the server started.
+    pub undecryptable: Vec<String>,
 }
 
 /// The application tables of a server.
@@ -55,6 +57,12 @@ pub struct TableInventory {
     pub read_only_schemas: BTreeSet<String>,
     /// InnoDB's estimate of the rows in each of the first tables, by name.
     pub row_estimates: BTreeMap<String, u64>,
+    /// Whether InnoDB encrypts a tablespace or its redo log.
+    pub is_encrypted: bool,
+    /// Whether a keyring component or plugin is active.
+    pub has_keyring: bool,
+    /// As in [`ServerSettings`].
+    pub undecryptable: Vec<String>,
 }
 
 /// The configuration of one replication channel.

@@ -138,6 +138,8 @@ impl Sites {
             let mut settings = query::parse_settings(&ask(&query::settings_query()).await?).with_context(context)?;
             let binary_log = ask(query::binlog_filters_query(&settings)).await?;
             settings.binlog_filters = query::parse_binlog_filters(&binary_log).with_context(context)?;
+            let undecryptable = ask(query::UNDECRYPTABLE_QUERY).await?;
+            settings.undecryptable = query::parse_undecryptable(&undecryptable).with_context(context)?;
             let facts = Facts::read(settings, &ask(&questions).await?).with_context(context)?;
             let clock = ask("SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock").await?;
             let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::repair::reclone::check_droppable;
+use bloodraven_failover::repair::reclone::check_recipient;
 use bloodraven_failover::restore::{self, record};
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock as _, DatabaseSession as _};
@@ -57,7 +57,7 @@ async fn check_site<A: Attempt>(backup: &impl Backup<A>, site: &mut Site<'_, A>)
         ));
     }
     backup.check_settings(site).await?;
-    check_droppable(&site.session.get()?.table_inventory().await?).map_err(|loss| RestoreError::other(loss.to_string()))
+    check_recipient(&site.session.get()?.table_inventory().await?).map_err(|loss| RestoreError::other(loss.to_string()))
 }
 
 /// A guard would fence the primary of a group that has no sidecars.

@@ -53,6 +53,8 @@ pub mod code {
     pub const UNUSABLE_CREDENTIALS: &str = "UnusableCredentials";
     /// A setting conflicts with that of another site.
     pub const SETTINGS_CONFLICT: &str = "SettingsConflict";
+    /// The keyring lacks the key of encrypted tables.
+    pub const CANNOT_DECRYPT: &str = "CannotDecrypt";
     /// A semi-sync plugin is not loaded.
     pub const SEMI_SYNC_PLUGIN_MISSING: &str = "SemiSyncPluginMissing";
     /// Other replicas have channel options that this one lacks.

@@ -38,7 +38,7 @@ pub use self::donors::may_donate;
 use self::error::ConsentError;
 pub use self::error::SurveyError;
 pub use self::preservation::{
-    DataLoss, Inventories, check_clone, check_discarded, check_droppable, check_second_copy, check_tables,
+    DataLoss, Inventories, check_clone, check_discarded, check_recipient, check_second_copy, check_tables,
     needs_second_copy,
 };
 use self::reservation::Reservation;

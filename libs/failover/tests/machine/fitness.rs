@@ -7,12 +7,13 @@ use bloodraven_failover::fitness::tables::ComparedTables;
 use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
 use bloodraven_failover::lineage::tombstones::tombstones_for;
 use bloodraven_failover::lineage::{History, SiteData};
-use bloodraven_failover::repair::reclone::{self, RequestDecision};
+use bloodraven_failover::repair::reclone::reservation::Reservation;
+use bloodraven_failover::repair::reclone::{self, DataLoss, RequestDecision, Survey};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
-use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
+use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, TableInventory, WaitingCommit};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{HolderIdentity, RecloneRequest, SiteRole, SiteState};
 
@@ -507,4 +508,54 @@ fn a_blocked_primary_cannot_be_a_donor() {
     };
     assert!(matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("Async")));
     assert!(matches!(ask(true), RequestDecision::Begin));
+}
+
+/// A server that cannot decrypt a table is neither a target nor a donor, but does not keep a failover from moving away from it.
+#[test]
+fn a_lost_key_rules_out_a_candidate() {
+    let mut settings = ServerSettings::default();
+    settings.undecryptable.push("app/cards".to_owned());
+    for name in [IAD, PDX] {
+        let problems = problems_of(name, settings.clone());
+        let problem = fitness::find_problem(&problems, code::CANNOT_DECRYPT).unwrap();
+        assert!(problem.message.contains("app/cards"), "{problem:?}");
+        assert!(problem.prevents(SiteJob::Target) && problem.prevents(SiteJob::Donor));
+        assert!(!problem.prevents(SiteJob::Source) && !problem.prevents(SiteJob::Replica));
+    }
+}
+
+/// A clone is refused if its recipient lacks a keyring or a key, and is not taken from a donor that lacks a key.
+#[test]
+fn a_clone_needs_keys_on_both_sides() {
+    let inventory = |is_encrypted: bool, has_keyring: bool, undecryptable: &[&str]| {
+        let mut tables = TableInventory::default();
+        (tables.is_encrypted, tables.has_keyring) = (is_encrypted, has_keyring);
+        tables.undecryptable = undecryptable.iter().map(ToString::to_string).collect();
+        tables
+    };
+    let (plain, sound) = (inventory(false, false, &[]), inventory(true, true, &[]));
+    let (empty, lost) = (inventory(false, true, &[]), inventory(true, true, &["app/cards"]));
+    let survey = Survey {
+        server_uuid: server(PDX),
+        errant: GtidSet::new(),
+        is_empty: false,
+        is_deferred: false,
+        primary: GtidSet::new(),
+        donors: vec![site(FRA), site(IAD)],
+        reservation: Reservation::default(),
+        delay_seconds: 0,
+    };
+    let undecryptable = DataLoss::Undecryptable(lost.undecryptable.clone());
+    for (primary, replica, recipient, expected) in [
+        (&sound, &sound, &empty, Ok(vec![site(FRA), site(IAD)])),
+        (&lost, &sound, &sound, Ok(vec![site(FRA)])),
+        (&plain, &sound, &plain, Ok(vec![site(IAD)])),
+        (&sound, &sound, &plain, Err(DataLoss::NoKeyring)),
+        (&sound, &sound, &lost, Err(undecryptable)),
+    ] {
+        let tables = [(IAD, primary), (FRA, replica), (PDX, recipient)];
+        let tables = tables.map(|(name, tables)| (site(name), tables.clone())).into();
+        let donors = reclone::check_tables(&groups::orders(), &site(PDX), &survey, &tables);
+        assert_eq!(donors, expected, "{tables:?}");
+    }
 }

@@ -9,6 +9,7 @@ mod batches;
 mod cloning;
 mod connection_limit;
 mod empty_transactions;
+mod keyring;
 mod lock_waits;
 mod port;
 mod replication;
@@ -56,6 +57,8 @@ pub struct MysqlSession {
     binlog_filters: Option<Vec<String>>,
     /// When a session last set `sql_log_bin`, and until when that result is reused.
     last_unlogged_session: Option<(Option<bloodraven_types::Timestamp>, tokio::time::Instant)>,
+    /// The tablespaces that the server cannot decrypt, and when they were read.
+    undecryptable: Option<(Vec<String>, Instant)>,
     /// The value of `Com_reset` and the first binary log events, as last read.
     first_events: (u64, Vec<String>),
 }
@@ -136,6 +139,7 @@ impl MysqlSession {
             had_proxies: false,
             binlog_filters: None,
             last_unlogged_session: None,
+            undecryptable: None,
             first_events: (0, Vec::new()),
         })
     }

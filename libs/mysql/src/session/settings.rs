@@ -27,6 +27,7 @@ impl MysqlSession {
             Statement::read_only(query::settings_query()).with_display_text("SELECT the replication settings");
         let mut settings = self.read_text(statement, query::parse_settings).await?;
         settings.binlog_filters = self.read_binlog_filters(&settings).await?;
+        settings.undecryptable = self.read_undecryptable().await?;
         // The Secret may have changed since this session was opened. Only a problem justifies waiting for the API server.
         let cached = self.connector.with_group_credentials(SecretAge::Any).await;
         if cached.is_ok_and(|cached| cached.options.unusable_replication_credentials().is_some()) {
@@ -69,7 +70,7 @@ impl MysqlSession {
         Ok(self.binlog_filters.insert(filters).clone())
     }
 
-    async fn read_text<T>(
+    pub(super) async fn read_text<T>(
         &self,
         statement: Statement,
         parse: fn(&[Table]) -> Result<T, ParseSettingsError>,

@@ -54,6 +54,12 @@ const ROW_ESTIMATES_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) 
      AND table_schema NOT IN ('mysql', 'sys', 'bloodraven') ORDER BY 1, 2 LIMIT 1000) AS sample \
      JOIN information_schema.tables USING (table_schema, table_name)";
 
+/// A keyring is a component or, before MySQL 8.4, usually a plugin.
+const ENCRYPTION_QUERY: &str = "SELECT @@GLOBAL.innodb_redo_log_encrypt \
+     OR EXISTS (SELECT 1 FROM information_schema.innodb_tablespaces WHERE encryption = 'Y') AS is_encrypted, \
+     EXISTS (SELECT 1 FROM performance_schema.keyring_component_status WHERE status_key = 'Component_status' AND status_value = 'Active') \
+     OR EXISTS (SELECT 1 FROM information_schema.plugins WHERE plugin_type = 'KEYRING' AND plugin_status = 'ACTIVE') AS has_keyring";
+
 /// Unlike [`INNODB_QUERY`], this omits a table whose creation is not committed. It opens no table. `mysql.user` is listed
 /// to show that the account sees all of them.
 const TABLE_LIST_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS name, CAST(create_time AS CHAR) AS created \
@@ -73,10 +79,10 @@ impl MysqlSession {
         .await
     }
 
-    pub(super) async fn read_table_inventory(&self) -> Result<TableInventory, DatabaseError> {
+    pub(super) async fn read_table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
         let statement = Statement::read_only(format!(
             "SET SESSION information_schema_stats_expiry = 0; {INNODB_QUERY}; {OTHER_ENGINES_QUERY}; {OPENED_FILES_QUERY}; {EMPTIED_QUERY}; \
-             {IS_HIDDEN_QUERY}; {READ_ONLY_SCHEMAS_QUERY}; {ROW_ESTIMATES_QUERY}"
+             {IS_HIDDEN_QUERY}; {READ_ONLY_SCHEMAS_QUERY}; {ROW_ESTIMATES_QUERY}; {ENCRYPTION_QUERY}"
         ))
         .with_display_text("SELECT the tables and their storage engines");
         let tables = self.read(statement, INVENTORY_TIMEOUT, |answer| {
@@ -91,14 +97,20 @@ impl MysqlSession {
                     .row_estimates
                     .insert(display_column(row, "name")?, column(row, "estimate")?);
             }
+            tables.is_encrypted = column(only_row(answer, 8)?, "is_encrypted")?;
+            tables.has_keyring = column(only_row(answer, 8)?, "has_keyring")?;
             let is_hidden: bool = column(only_row(answer, 5)?, "is_hidden")?;
             Ok((!is_hidden).then_some(tables))
         });
-        tables.await?.ok_or_else(|| DatabaseError::Unsupported {
+        let mut tables = tables.await?.ok_or_else(|| DatabaseError::Unsupported {
             site: self.connector.address.site.clone(),
             detail: "the controllers' account lacks SHOW VIEW, so it cannot find the tables that a clone would leave empty; to grant \
                      it, run kubectl bloodraven prepare"
                 .to_owned(),
-        })
+        })?;
+        if tables.is_encrypted {
+            tables.undecryptable = self.read_undecryptable().await?;
+        }
+        Ok(tables)
     }
 }

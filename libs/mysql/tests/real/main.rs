@@ -18,6 +18,8 @@ mod fixture;
 #[cfg(test)]
 mod guard;
 #[cfg(test)]
+mod keyring;
+#[cfg(test)]
 mod preflight;
 #[cfg(test)]
 mod repairs;

@@ -107,6 +107,8 @@ pub struct LabOptions {
     /// The only account is `root`, which can connect from any host over TLS with the password of
     /// [`crate::Credentials::bloodraven`].
     pub unprepared: bool,
+    /// Loads `component_keyring_file` in every server. The keys are in [`crate::MysqlNode::keyring_file`].
+    pub keyrings: bool,
     /// Additional lines for the `[mysqld]` section of every server.
     pub mysqld_config: Vec<String>,
     /// Directories whose `*.yaml` manifests are applied in this order, CRDs first. Missing directories are skipped.
@@ -153,6 +155,7 @@ impl Default for LabOptions {
             performance_schema: false,
             guarded: false,
             unprepared: false,
+            keyrings: false,
             mysqld_config: Vec::new(),
             manifests: Vec::new(),
             namespace: "default".to_owned(),

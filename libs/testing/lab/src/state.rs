@@ -183,6 +183,12 @@ impl MysqlNode {
     pub fn admin_address(&self) -> SocketAddr {
         SocketAddr::new(self.host, self.admin_port)
     }
+
+    /// The server's keys, with [`crate::LabOptions::keyrings`].
+    #[must_use]
+    pub fn keyring_file(&self) -> PathBuf {
+        self.config_file.with_file_name("keyring")
+    }
 }
 
 impl NatsNode {

@@ -16,9 +16,11 @@ pub type Table = Vec<Row>;
 /// The global variables in a snapshot.
 pub const VARIABLES: &[&str] = &[
     "admin_address",
+    "binlog_encryption",
     "binlog_error_action",
     "binlog_format",
     "datadir",
+    "default_table_encryption",
     "enforce_gtid_consistency",
     "event_scheduler",
     "gtid_mode",
@@ -27,6 +29,8 @@ pub const VARIABLES: &[&str] = &[
     "innodb_flush_log_at_trx_commit",
     "innodb_force_recovery",
     "innodb_read_only",
+    "innodb_redo_log_encrypt",
+    "innodb_undo_log_encrypt",
     "log_bin",
     "log_replica_updates",
     "lower_case_table_names",
@@ -61,6 +65,13 @@ pub const CHANNELS_QUERY: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS 
      FLOOR(c.heartbeat_interval) AS heartbeat, IS_USED_LOCK('bloodraven.receiver_paused') AS paused_by \
      FROM performance_schema.replication_applier_configuration a \
      JOIN performance_schema.replication_connection_configuration c USING (channel_name)";
+
+/// The statement for [`parse_undecryptable`]. At startup InnoDB skips each file that it cannot decrypt, which then has no status.
+/// Nor has a discarded one, or any unused one without `innodb_validate_tablespace_paths`. The files of full-text indexes are left out.
+pub const UNDECRYPTABLE_QUERY: &str = "SELECT tablespace_name AS name FROM information_schema.innodb_tablespaces t \
+     JOIN information_schema.innodb_tablespaces_brief b USING (space) JOIN information_schema.files ON tablespace_name = b.name \
+     WHERE @@GLOBAL.innodb_validate_tablespace_paths AND t.encryption = 'Y' AND t.state = 'normal' AND status IS NULL \
+     AND b.name NOT REGEXP '/fts_[0-9a-f]{16}_' ORDER BY 1";
 
 /// The columns of `SHOW REPLICA STATUS` that hold filters.
 const FILTER_COLUMNS: [&str; 8] = [
@@ -160,6 +171,15 @@ pub fn parse_binlog_filters(results: &[Table]) -> Result<Vec<String>, ParseSetti
         }
     }
     Ok(filters)
+}
+
+/// Parses the result of [`UNDECRYPTABLE_QUERY`].
+///
+/// # Errors
+/// If a column is missing.
+pub fn parse_undecryptable(results: &[Table]) -> Result<Vec<String>, ParseSettingsError> {
+    let rows = results.iter().flatten();
+    rows.map(|row| Ok(text(row, "name")?.to_owned())).collect()
 }
 
 fn parse_channel(row: &Row, configurations: &[Row]) -> Result<ChannelSettings, ParseSettingsError> {

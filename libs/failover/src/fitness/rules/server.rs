@@ -4,6 +4,7 @@ use bloodraven_types::inspection::ServerSettings;
 
 use super::{Evidence, Server};
 use crate::durability;
+use crate::names::format_name_list;
 
 const UNGUARDED: &str = "so nothing would fence the server if its sidecar failed";
 
@@ -43,6 +44,19 @@ pub(super) fn check_replication_login(server: &Server<'_>) -> Option<Evidence> {
             "init_connect writes when a replica logs in, so after a failover to this site that login would wait for its own \
              acknowledgement, and no commit would complete",
             format!("grant CONNECTION_ADMIN to the replication account, or {}", server.prepare_command()),
+        )
+    })
+}
+
+pub(super) fn check_keyring(server: &Server<'_>) -> Option<Evidence> {
+    let names = &server.settings.undecryptable;
+    (!names.is_empty()).then(|| {
+        Evidence::new(
+            format!(
+                "the keyring has no valid key for {}, so statements on them fail with error 3185",
+                format_name_list(names)
+            ),
+            "restore the keyring and restart the server, or start it with a keyring and an empty data directory",
         )
     })
 }

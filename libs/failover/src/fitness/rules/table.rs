@@ -112,6 +112,11 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::Manual,
     },
     Rule {
+        problem: Some((code::CANNOT_DECRYPT, Prevents(&[Target, Acknowledger, Donor]))),
+        check: With(server::check_keyring),
+        remedy: Remedy::Manual,
+    },
+    Rule {
         problem: Some((code::UNSUPPORTED_CHANNEL, Prevents(&[Replica]))),
         check: With(|server| channels::find_named(&server.settings.channels)),
         remedy: Remedy::Manual,

@@ -74,6 +74,19 @@ pub enum DataLoss {
         format_name_list(.0)
     )]
     ReadOnlySchemas(Vec<String>),
+    /// The recipient cannot decrypt these tablespaces, so it may lack the key with which a clone encrypts the new ones.
+    #[error(
+        "the site cannot decrypt {}, so a clone could fail after it has dropped the data; restore the keyring and restart the \
+         server, or start it with a keyring and an empty data directory",
+        format_name_list(.0)
+    )]
+    Undecryptable(Vec<String>),
+    /// The primary's data is encrypted, and the recipient has no keyring.
+    #[error(
+        "the primary's data is encrypted and the site has no keyring, so a clone would fail after it has dropped the data; \
+         configure a keyring and restart the server"
+    )]
+    NoKeyring,
     /// The recipient has these errant transactions, which the request did not cover.
     #[error(
         "the site's errant transactions have changed since the request, and it may have their only copy: {}; to discard them, \
@@ -113,7 +126,10 @@ pub fn check_tables(
         ));
     }
     if let Some(own) = tables.get(recipient) {
-        check_droppable(own)?;
+        check_recipient(own)?;
+        if wanted.is_encrypted && !own.has_keyring {
+            return Err(DataLoss::NoKeyring);
+        }
     }
     // A recipient that does not replicate may only have missed a DROP TABLE, or have an errant CREATE TABLE. That
     // explanation is trusted if the primary is a full copy, or had all of the tables when it replaced the recipient.
@@ -129,9 +145,14 @@ pub fn check_tables(
         full_copy(group, recipient) > of_primary && (is_current || of_primary.is_none() && !had_all_tables);
     let own = tables.get(recipient).filter(|_| may_have_more);
     let extra: BTreeSet<String> = own.map(|own| &own.innodb - &wanted.innodb).unwrap_or_default();
+    let has_keyring = tables.get(recipient).is_none_or(|own| own.has_keyring);
     let has_all = |donor: &&SiteName| {
         tables.get(*donor).is_some_and(|has| {
-            has.uncloneable.is_empty() && has.innodb.is_superset(&wanted.innodb) && has.innodb.is_superset(&extra)
+            let can_send = has.undecryptable.is_empty() && (has_keyring || !has.is_encrypted);
+            can_send
+                && has.uncloneable.is_empty()
+                && has.innodb.is_superset(&wanted.innodb)
+                && has.innodb.is_superset(&extra)
         })
     };
     let donors: Vec<SiteName> = survey.donors.iter().filter(has_all).cloned().collect();
@@ -141,11 +162,14 @@ pub fn check_tables(
     Ok(donors)
 }
 
-/// Checks that a clone can drop all of its recipient's data.
+/// Checks that a clone can replace all of its recipient's data.
 ///
 /// # Errors
 /// If the clone would fail after it has dropped some of the data.
-pub fn check_droppable(tables: &TableInventory) -> Result<(), DataLoss> {
+pub fn check_recipient(tables: &TableInventory) -> Result<(), DataLoss> {
+    if !tables.undecryptable.is_empty() {
+        return Err(DataLoss::Undecryptable(tables.undecryptable.clone()));
+    }
     if !tables.read_only_schemas.is_empty() {
         return Err(DataLoss::ReadOnlySchemas(
             tables.read_only_schemas.iter().cloned().collect(),

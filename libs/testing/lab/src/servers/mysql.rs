@@ -1,7 +1,7 @@
 //! MySQL servers: data directory template, configuration file and command line.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -51,12 +51,14 @@ pub(crate) fn plan(
         return Err(LabError::Option { option: "name", reason });
     }
     let tree = ExtractedTree::of(Part::Mysql)?;
-    let mut command = tree.command("usr/sbin/mysqld")?.into_iter();
-    let program = PathBuf::from(command.next().unwrap_or_default());
-    let args = command
-        .chain([format!("--defaults-file={}", node.config_file.display())])
-        .collect();
+    let mut command = tree.command("usr/sbin/mysqld")?;
+    command.push(format!("--defaults-file={}", node.config_file.display()));
     files::create_private_dir(&dir).map_err(|source| LabError::io("create", &dir, source))?;
+    if options.keyrings {
+        load_keyring(&tree, &node, &mut command).map_err(|source| LabError::io("set up a keyring in", &dir, source))?;
+    }
+    let mut command = command.into_iter();
+    let (program, args) = (PathBuf::from(command.next().unwrap_or_default()), command.collect());
     let text = format!(
         "{}{}\n",
         configuration(&tree, &node, options),
@@ -78,6 +80,29 @@ pub(crate) fn plan(
         dir,
     };
     Ok((node, spec))
+}
+
+/// mysqld reads the manifest beside `argv[0]`, and the component its configuration in `plugin_dir`. Each server gets both
+/// through links, because the installation is shared.
+fn load_keyring(tree: &ExtractedTree, node: &MysqlNode, command: &mut Vec<String>) -> std::io::Result<()> {
+    let [link, plugins] = ["mysqld", "plugin"].map(|name| node.config_file.with_file_name(name));
+    if let Some(name) = command.iter_mut().find(|word| word.ends_with("/mysqld")) {
+        symlink(std::mem::replace(name, link.display().to_string()), &link)?;
+    }
+    std::fs::write(
+        link.with_extension("my"),
+        r#"{"components": "file://component_keyring_file"}"#,
+    )?;
+    std::fs::create_dir(&plugins)?;
+    let folders = mysql_folders(tree);
+    let installed = folders.lines().find_map(|line| line.strip_prefix("plugin_dir="));
+    for entry in std::fs::read_dir(installed.unwrap_or_default())? {
+        let entry = entry?;
+        symlink(entry.path(), plugins.join(entry.file_name()))?;
+    }
+    command.push(format!("--plugin-dir={}", plugins.display()));
+    let configuration = serde_json::json!({ "path": node.keyring_file(), "read_only": false });
+    std::fs::write(plugins.join("component_keyring_file.cnf"), configuration.to_string())
 }
 
 /// Writes [`crate::Lab::mysqld_script`]. The lab's directory gets only a link, because tmpfs is often mounted with `noexec`.
@@ -102,7 +127,7 @@ pub(crate) fn write_script(lab_dir: &Path) -> Result<(), LabError> {
             .and_then(|()| std::fs::rename(&draft, &script))
             .map_err(|source| LabError::io("write", &script, source))?;
     }
-    std::os::unix::fs::symlink(&script, script_path(lab_dir)).map_err(|source| LabError::io("link to", &script, source))
+    symlink(&script, script_path(lab_dir)).map_err(|source| LabError::io("link to", &script, source))
 }
 
 pub(crate) fn script_path(lab_dir: &Path) -> PathBuf {

@@ -10,7 +10,7 @@ use crate::support::writable_sites;
 const FILTER: &str = "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('app.ord%')";
 const NO_FILTER: &str = "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ()";
 
-async fn reclone(stack: &Stack, site: &str) -> TestResult {
+pub(super) async fn reclone(stack: &Stack, site: &str) -> TestResult {
     run(stack, &format!("reclone orders {site} --cold")).await?;
     let is_done = |group: &bloodraven_types::latest::Group| {
         group

@@ -7,6 +7,7 @@ mod fitness;
 pub(crate) mod fixture;
 mod handover;
 mod health;
+mod keyring;
 mod last_site;
 mod manual_work;
 mod new_site;

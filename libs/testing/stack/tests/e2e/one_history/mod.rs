@@ -5,6 +5,6 @@ mod kills;
 mod lineage;
 mod reclones;
 mod repairs;
-mod settings;
+pub(crate) mod settings;
 mod stalls;
 mod writable;

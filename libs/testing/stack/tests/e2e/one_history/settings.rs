@@ -27,7 +27,7 @@ async fn patch_group(stack: &Stack, path: &str, value: &str) -> TestResult {
 }
 
 /// Stores the credentials of an administrator in the Secret `administrator`.
-async fn create_administrator(stack: &Stack) -> TestResult {
+pub(crate) async fn create_administrator(stack: &Stack) -> TestResult {
     let password = &stack.lab().credentials().bloodraven.password;
     let create = format!("CREATE USER dba IDENTIFIED BY '{password}'");
     as_root(stack, IAD, &[&create, "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;

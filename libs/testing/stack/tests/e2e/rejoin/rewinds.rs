@@ -187,9 +187,10 @@ async fn a_myisam_write_is_not_cut() -> TestResult {
 
 /// An encrypted tail can be neither cut nor saved, so the site stays diverged. `errant` still prints it.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a mysqld whose manifest loads a keyring component: name its installation by BLOODRAVEN_MYSQL"]
 async fn an_encrypted_tail_is_left_alone() -> TestResult {
-    let stack = start_group(automatic("rewind-encrypted")).await?;
+    let mut options = automatic("rewind-encrypted");
+    options.lab.keyrings = true;
+    let stack = start_group(options).await?;
     as_root(&stack, IAD, &["SET PERSIST binlog_encryption = ON"]).await?;
     crash_during(&stack, INCREMENT, &[]).await?;
     assert!(!stack.start_server(IAD).await?);

@@ -1,0 +1,40 @@
+//! Lists what a server that encrypts some of its data still stores in plain text.
+
+use bloodraven_failover::names::format_name_list;
+use bloodraven_types::SiteName;
+
+use crate::facts::Server;
+use crate::finding::Finding;
+use crate::plan::Need;
+
+/// Each variable, and what is not encrypted without it.
+const SETTINGS: [(&str, &str); 4] = [
+    ("innodb_redo_log_encrypt", "the redo log"),
+    ("innodb_undo_log_encrypt", "the undo logs"),
+    ("binlog_encryption", "the binary and relay logs"),
+    ("default_table_encryption", "the tables of new schemas"),
+];
+
+/// Returns notes, because no failover depends on encryption.
+pub(crate) fn find_needs(site: &SiteName, server: &Server) -> Vec<Need> {
+    if !server.has_encrypted_tables {
+        return Vec::new();
+    }
+    let (mut findings, off) = (Vec::new(), SETTINGS.into_iter().filter(|(name, _)| !server.is_on(name)));
+    let (names, contents): (Vec<&str>, Vec<&str>) = off.unzip();
+    if !names.is_empty() {
+        let detail = format!("some tables are encrypted, but not {}", contents.join(", "));
+        findings.push(Finding::note(detail).with_fix(format!("set {}=ON", names.join("=ON, "))));
+    }
+    if !server.unencrypted.is_empty() {
+        let detail = format!(
+            "some tables are encrypted, but not {}",
+            format_name_list(&server.unencrypted)
+        );
+        let fix = "once every site has a keyring, run on the primary: ALTER TABLE … ENGINE=InnoDB ENCRYPTION='Y', or for mysql and \
+                   other general tablespaces, ALTER TABLESPACE … ENCRYPTION='Y'";
+        findings.push(Finding::note(detail).with_fix(fix));
+    }
+    let at_site = |finding: Finding| Need::manual(finding.at_site(site));
+    findings.into_iter().map(at_site).collect()
+}
