@@ -39,6 +39,19 @@ spec:
     shipstream.io/dragonfly-traffic: enabled
   ports:
     - {name: cache, port: 6379, targetPort: cache}
+---
+# Node drains may evict only one cache at a time, so that a lost master has a replica to replace it.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "cache-{{ $group }}"
+  labels: {{- $labels | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: dragonfly
+      app.kubernetes.io/instance: {{ $group | quote }}
 {{- range .Values.sites }}
 {{- $isRolling := include "mysql-group.rollsCache" (dict "root" $ "site" .name) }}
 {{- include "mysql-group.checkStorage" (dict "root" $ "name" (printf "cache-%s-%s" $group .name) "storage" $.Values.cache.storage "key" "cache.storage") }}

@@ -50,6 +50,23 @@ fn sidecar_ports_are_numeric() {
     }
 }
 
+/// Each server and each cache is in exactly one disruption budget, since Kubernetes refuses to evict a pod that is in several.
+#[test]
+fn servers_and_caches_have_one_budget_each() {
+    let objects = render_objects("mysql-group", &[CACHE, "proxy.enabled=true"]);
+    let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
+    assert_eq!(of_kind("StatefulSet").count(), 6);
+    for set in of_kind("StatefulSet") {
+        let labels = &set["spec"]["template"]["metadata"]["labels"];
+        let budgets = of_kind("PodDisruptionBudget").filter(|budget| {
+            let selector = budget["spec"]["selector"]["matchLabels"].as_object().unwrap();
+            selector.iter().all(|(key, value)| labels[key] == *value)
+        });
+        let limits: Vec<&Value> = budgets.map(|budget| &budget["spec"]["maxUnavailable"]).collect();
+        assert_eq!(limits, [&json!(1)], "{}", set["metadata"]["name"]);
+    }
+}
+
 /// Every pod prefers another zone than its peers at all sites, and no default can leave it pending.
 #[test]
 fn pods_prefer_different_zones() {
