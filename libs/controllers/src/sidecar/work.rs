@@ -173,8 +173,8 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: StateStore, C: Clock> Side
                 (Ok(()), Err(error)) => Err(DryRunError::Lease(error.to_string())),
             };
             match &outcome {
-                Ok(()) => this.error_log.log_recovery(NOT_PROMOTABLE),
-                Err(problem) => this.error_log.log_failure(NOT_PROMOTABLE, problem),
+                Ok(()) => this.error_log.log_recovery(DRY_RUN_FAILED),
+                Err(problem) => this.error_log.log_failure(DRY_RUN_FAILED, problem),
             }
             Some(Event::DryRunCompleted(outcome))
         }
@@ -190,7 +190,7 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: StateStore, C: Clock> Side
         let (this, peers, sent) = (self.clone(), peers.to_vec(), self.now());
         async move {
             let asked = peers.iter().map(|peer| async {
-                let refused = format!("cannot get a promise from site {}", peer.name);
+                let refused = format!("{PROMISE_FAILED} {}", peer.name);
                 let answer = match this.peers.request_promise(&this.group, peer, epoch, duration).await {
                     Ok(_) => {
                         this.error_log.log_recovery(&refused);
@@ -444,7 +444,8 @@ fn warn_if_not_recorded(noted: io::Result<()>) {
 const PROBE_FAILED: &str = "cannot probe the local server";
 const LEASE_READ_FAILED: &str = "cannot read the write lease";
 const LEASE_WRITE_FAILED: &str = "cannot renew the write lease";
-const NOT_PROMOTABLE: &str = "the site cannot be promoted";
+const PROMISE_FAILED: &str = "cannot get a promise from site";
+const DRY_RUN_FAILED: &str = "the site cannot be promoted";
 /// MySQL errors that mean the guard's table, or the account's privileges on it, are missing: unknown schema, unknown
 /// table, access denied.
 const GUARD_NOT_INSTALLED_ERRORS: [u16; 5] = [1044, 1049, 1142, 1146, 1227];

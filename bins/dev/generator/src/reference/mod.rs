@@ -7,7 +7,8 @@
 //!
 //! Generation fails on a value that no deployed binary produces, because users would look for it in vain.
 
-mod lines;
+mod labels;
+mod logs;
 mod macros;
 pub(crate) mod parts;
 mod producers;
@@ -33,8 +34,6 @@ use crate::generated::write_or_compare;
 
 /// The generated file.
 const FILE: &str = "k8s/reference.md";
-/// The substring that identifies the log lines of planned failovers.
-const PLANNED_FAILOVER_MARKER: &str = "planned failover";
 /// Prefixes of the project's internal rule IDs, which mean nothing to users.
 const OWN_IDS: [&str; 5] = ["PF-", "X-", "SB-", "report ", "B"];
 
@@ -42,7 +41,7 @@ const INTRODUCTION: &str = "\
 # What Bloodraven says
 
 Generated from the code by `cargo xtask reference`; do not edit. This page explains the values that can appear in a
-`MysqlFailoverGroup`, an Event, a metric or a planned failover log line.
+`MysqlFailoverGroup`, an Event, a metric or a log line.
 ";
 
 /// Writes the reference, or checks that the committed copy is up to date.
@@ -60,7 +59,10 @@ fn reference(workspace: &Workspace) -> anyhow::Result<String> {
     text += &events();
     text += &metrics(&scan::metrics(&sources)?)?;
     text += &annotations(&scan::annotations(&sources)?);
-    text += &log_lines(&scan::log_lines(&sources, PLANNED_FAILOVER_MARKER)?)?;
+    for section in &logs::SECTIONS {
+        let found = scan::log_lines(&sources, |file, message| section.selects(file, message))?;
+        text += &log_lines(section, &found)?;
+    }
     Ok(text)
 }
 
@@ -197,7 +199,7 @@ fn metrics(found: &BTreeMap<String, scan::Metric>) -> anyhow::Result<String> {
             .labels
             .as_ref()
             .map(|labels| labels.iter().map(String::as_str).collect());
-        let Some(labels) = lines::labels(name).map(<[_]>::to_vec).or(written) else {
+        let Some(labels) = labels::labels(name).map(<[_]>::to_vec).or(written) else {
             unlabelled.push(name.as_str());
             continue;
         };
@@ -209,11 +211,11 @@ fn metrics(found: &BTreeMap<String, scan::Metric>) -> anyhow::Result<String> {
             plain(&metric.meaning),
         ]);
     }
-    let known = lines::LABELS.iter().map(|(name, _)| *name);
+    let known = labels::LABELS.iter().map(|(name, _)| *name);
     let gone: Vec<&str> = known.filter(|name| !found.contains_key(*name)).collect();
     if !unlabelled.is_empty() || !gone.is_empty() {
         bail!(
-            "LABELS in bins/dev/generator/src/reference/lines.rs is out of date: add {unlabelled:#?}, whose labels are not inline in the macro call, and remove {gone:#?}, which are not metrics"
+            "LABELS in bins/dev/generator/src/reference/labels.rs is out of date: add {unlabelled:#?}, whose labels are not inline in the macro call, and remove {gone:#?}, which are not metrics"
         );
     }
     Ok(table(
@@ -234,11 +236,11 @@ fn annotations(found: &BTreeMap<String, String>) -> String {
     )
 }
 
-fn log_lines(found: &BTreeMap<String, scan::LogLine>) -> anyhow::Result<String> {
+fn log_lines(section: &logs::Section, found: &BTreeMap<String, scan::LogLine>) -> anyhow::Result<String> {
     let mut rows = Vec::new();
     let mut unexplained = Vec::new();
     for (message, line) in found {
-        let Some(meaning) = lines::meaning(message) else {
+        let Some(meaning) = section.meaning(message) else {
             unexplained.push(message.as_str());
             continue;
         };
@@ -252,10 +254,10 @@ fn log_lines(found: &BTreeMap<String, scan::LogLine>) -> anyhow::Result<String> 
         ]);
     }
     if !unexplained.is_empty() {
-        bail!("LOG_LINES in bins/dev/generator/src/reference/lines.rs has no entry for {unexplained:#?}");
+        bail!("bins/dev/generator/src/reference/logs has no meaning for {unexplained:#?}");
     }
     Ok(table(
-        "Log lines",
+        section.title,
         "JSON on standard output, the message in `msg`",
         &["message", "level", "fields", "meaning"],
         rows.into_iter(),

@@ -3,6 +3,7 @@
 //! A metric or log macro whose arguments cannot be parsed is an error, never a silent omission.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use anyhow::{Context, bail};
 
@@ -17,6 +18,8 @@ const ANNOTATION: &str = "bloodraven.shipstream.io/";
 const NAMED_LINES: &str = "LogLine::";
 /// The format string with which such a variant is logged.
 const NAMED_LINE_FORMAT: &str = "{text}";
+/// The end of the name of a constant whose text `ErrorLog` logs.
+const REPEATED_LINE_SUFFIX: &str = "_FAILED";
 /// The log levels that users see.
 const LEVELS: [&str; 3] = ["error", "warn", "info"];
 
@@ -121,8 +124,11 @@ pub(super) fn annotations(sources: &[Source]) -> anyhow::Result<BTreeMap<String,
     Ok(found)
 }
 
-/// Every log line at a user-visible level whose message contains `part`, keyed by message.
-pub(super) fn log_lines(sources: &[Source], part: &str) -> anyhow::Result<BTreeMap<String, LogLine>> {
+/// Every selected log line at a user-visible level, keyed by message.
+pub(super) fn log_lines(
+    sources: &[Source],
+    is_selected: impl Fn(&Path, &str) -> bool,
+) -> anyhow::Result<BTreeMap<String, LogLine>> {
     let named: Vec<&(String, String)> = sources
         .iter()
         .flat_map(|source| &source.variant_texts)
@@ -130,6 +136,16 @@ pub(super) fn log_lines(sources: &[Source], part: &str) -> anyhow::Result<BTreeM
         .collect();
     let mut found: BTreeMap<String, LogLine> = BTreeMap::new();
     for source in sources {
+        let repeated = source
+            .constants
+            .iter()
+            .filter(|constant| constant.name.ends_with(REPEATED_LINE_SUFFIX));
+        let repeated = repeated.filter_map(|constant| constant.text_with_prefix(""));
+        for message in repeated.filter(|message| is_selected(&source.path, message)) {
+            let line = found.entry(message.to_owned()).or_default();
+            line.levels.insert("WARN".to_owned());
+            line.fields.insert("error".to_owned());
+        }
         for level in LEVELS {
             for call in source.parse_calls(level)? {
                 // The arguments after the message belong to its format string.
@@ -141,7 +157,10 @@ pub(super) fn log_lines(sources: &[Source], part: &str) -> anyhow::Result<BTreeM
                     }
                     message => Vec::from_iter(message),
                 };
-                for message in messages.into_iter().filter(|message| message.contains(part)) {
+                for message in messages
+                    .into_iter()
+                    .filter(|message| is_selected(&source.path, message))
+                {
                     let line = found.entry(message).or_default();
                     line.levels.insert(level.to_uppercase());
                     line.fields.extend(fields.clone().filter_map(Argument::field_name));
@@ -158,6 +177,10 @@ mod tests {
 
     fn one(code: &str) -> Vec<Source> {
         vec![Source::of(&format!("fn f() {{\n{code}\n}}"))]
+    }
+
+    fn is_planned(_: &Path, message: &str) -> bool {
+        message.contains("planned failover")
     }
 
     /// Metrics are found by constant and by literal name, with kind, labels and help text. A metric without a
@@ -211,7 +234,7 @@ mod tests {
     fn log_lines_are_found() {
         let code = r#"tracing::warn!(group = %self.key, detail, ?sites, n = list(1, 2), "planned failover: odd {}", extra);
             tracing::warn!("other"); tracing::debug!("planned failover: quiet");"#;
-        let found = log_lines(&one(code), "planned failover").unwrap();
+        let found = log_lines(&one(code), is_planned).unwrap();
         assert_eq!(found.len(), 1);
         let line = &found["planned failover: odd {}"];
         assert_eq!(line.levels, ["WARN".to_owned()].into());
@@ -225,16 +248,25 @@ mod tests {
         let code = r#"pub enum LogLine { Stalled { why: u8 } } impl LogLine { fn text(&self) -> &str { match self {
             Self::Stalled { .. } => { "planned failover: stalled" } } } }
             match line { LogLine::Stalled { why } => tracing::error!(%group, why, "{text}"), }"#;
-        let found = log_lines(&one(code), "planned failover").unwrap();
+        let found = log_lines(&one(code), is_planned).unwrap();
         let line = &found["planned failover: stalled"];
         assert_eq!(line.levels, ["ERROR".to_owned()].into());
         assert_eq!(line.fields, ["group".to_owned(), "why".to_owned()].into());
     }
 
+    /// A message that `ErrorLog` gets from a constant is a warning with the field `error`.
+    #[test]
+    fn repeated_log_lines_are_found() {
+        let code = r#"const READ_FAILED: &str = "cannot read"; const PLAN: &str = "no message";"#;
+        let found = log_lines(&one(code), |file, _| file.starts_with("libs/x")).unwrap();
+        let (levels, fields) = (["WARN".to_owned()].into(), ["error".to_owned()].into());
+        assert_eq!(found, [("cannot read".to_owned(), LogLine { levels, fields })].into());
+    }
+
     /// A log macro with arguments that cannot be parsed is an error that names the file.
     #[test]
     fn unknown_syntax_is_an_error() {
-        let error = log_lines(&one("tracing::warn!(a b);"), "planned failover").unwrap_err();
+        let error = log_lines(&one("tracing::warn!(a b);"), is_planned).unwrap_err();
         assert!(error.to_string().contains("libs/x/src/lib.rs"), "{error}");
     }
 }

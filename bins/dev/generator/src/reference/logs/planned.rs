@@ -1,53 +1,6 @@
-//! Data that cannot be extracted from the sources: labels that are built elsewhere, and the meaning of log lines.
+//! The log lines of planned failovers.
 
-/// The labels of metrics that are not written as `"label" => value`.
-pub(crate) const LABELS: &[(&str, &[&str])] = &[
-    ("bloodraven_automation_held", &["namespace", "group"]),
-    ("bloodraven_divergent_transactions", &["namespace", "group", "site"]),
-    (
-        "bloodraven_emergency_failover_duration_seconds",
-        &["target_site", "result"],
-    ),
-    ("bloodraven_emergency_failovers_total", &["target_site", "result"]),
-    ("bloodraven_failover_ready", &["namespace", "group"]),
-    ("bloodraven_poll_latency_seconds", &["namespace", "group", "site"]),
-    ("bloodraven_primary_reassert_total", &["namespace", "group", "site"]),
-    ("bloodraven_reclone_operations_total", &["namespace", "group", "site"]),
-    (
-        "bloodraven_replication_lag_seconds",
-        &["namespace", "group", "site", "role"],
-    ),
-    (
-        "bloodraven_replication_delay_seconds",
-        &["namespace", "group", "site", "role"],
-    ),
-    ("bloodraven_archiving", &["namespace", "group"]),
-    ("bloodraven_site_binary_logs_at_risk", &["namespace", "group", "site"]),
-    ("bloodraven_site_binary_logs_unmanaged", &["namespace", "group", "site"]),
-    ("bloodraven_site_unfit", &["namespace", "group", "site", "role"]),
-    ("bloodraven_run_in_flight", &["namespace", "group", "kind"]),
-    ("bloodraven_site_fences_total", &["namespace", "group", "site", "cause"]),
-    ("bloodraven_site_sidecar_unready", &["namespace", "group", "site"]),
-    ("bloodraven_site_needs_reclone", &["namespace", "group", "site"]),
-    ("bloodraven_site_recloning", &["namespace", "group", "site"]),
-    (
-        "bloodraven_site_state",
-        &["namespace", "group", "site", "role", "state"],
-    ),
-    (
-        "bloodraven_split_brain_auto_resolve_total",
-        &["namespace", "group", "prefer_site"],
-    ),
-    (
-        "bloodraven_state_transitions_total",
-        &["namespace", "group", "site", "from", "to"],
-    ),
-    ("bloodraven_without_writable_site_seconds", &["namespace", "group"]),
-    ("bloodraven_writable_sites", &["namespace", "group"]),
-];
-
-/// The meaning of each planned failover log line. Entries that no code logs are omitted from the reference.
-pub(crate) const LOG_LINES: &[(&str, &str)] = &[
+pub(super) const MEANINGS: &[(&str, &str)] = &[
     (
         "holding sessions for a planned failover",
         "A proxy has begun to pause its sessions between transactions.",
@@ -141,19 +94,3 @@ pub(crate) const LOG_LINES: &[(&str, &str)] = &[
         "The result of a status write is unknown. The run pauses until it has established whether the write was applied.",
     ),
 ];
-
-/// The labels of a metric.
-pub(crate) fn labels(metric: &str) -> Option<&'static [&'static str]> {
-    LABELS
-        .iter()
-        .find(|(name, _)| *name == metric)
-        .map(|(_, labels)| *labels)
-}
-
-/// What a log line means.
-pub(crate) fn meaning(message: &str) -> Option<&'static str> {
-    LOG_LINES
-        .iter()
-        .find(|(known, _)| *known == message)
-        .map(|(_, meaning)| *meaning)
-}
