@@ -110,6 +110,8 @@ impl MysqlSession {
         })?;
         if tables.is_encrypted {
             tables.undecryptable = self.read_undecryptable().await?;
+            // MySQL 8.0 lists a keyring component only with the Performance Schema.
+            tables.has_keyring |= tables.undecryptable.is_empty();
         }
         Ok(tables)
     }

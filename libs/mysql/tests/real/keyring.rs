@@ -47,11 +47,13 @@ async fn a_table_without_its_key_is_reported() {
         let lab = Lab::up(options).await.unwrap();
         let inventory = async || session(&lab, SOURCE).await.table_inventory().await.unwrap();
         let plain = inventory().await;
-        assert!(plain.has_keyring && !plain.is_encrypted);
+        assert!(!plain.is_encrypted);
+        assert!(plain.has_keyring || !performance_schema);
         let create = |name: &str| format!("CREATE TABLE app.{name} (id INT PRIMARY KEY) ENCRYPTION = 'Y'");
         let tables = [create("`the cards`"), create("imported")].join("; ");
         let tables = format!("{tables}; ALTER TABLE app.imported DISCARD TABLESPACE");
         execute(&lab, &tables).await.unwrap();
+        assert!(inventory().await.has_keyring);
         assert_eq!(undecryptable(&lab).await, [""; 0]);
 
         let keyring = lab.site(SOURCE).unwrap().keyring_file();

@@ -84,7 +84,7 @@ pub enum DataLoss {
     /// The primary's data is encrypted, and the recipient has no keyring.
     #[error(
         "the primary's data is encrypted and the site has no keyring, so a clone would fail after it has dropped the data; \
-         configure a keyring and restart the server"
+         configure a keyring (on MySQL 8.0, a component also needs performance_schema=ON) and restart the server"
     )]
     NoKeyring,
     /// The recipient has these errant transactions, which the request did not cover.
