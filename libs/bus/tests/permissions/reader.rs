@@ -141,9 +141,9 @@ async fn the_nats_cli_can_inspect_the_stream() {
     }
 }
 
-/// The read-only user can neither update, delete, advance nor pause a controller's consumer, nor remove a message.
+/// The read-only user's requests to update, delete, advance or pause a controller's consumer, or to remove a message, are refused.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_reader_cannot_change_a_controllers_consumer() {
+async fn the_reader_is_refused_changes_to_a_controllers_consumer() {
     let fixture = Fixture::start("nats-reader", nats_permissions()).await;
     let before = fixture.consumer(CONTROLLER).await["config"].clone();
     assert_eq!(before["name"], CONTROLLER);

@@ -3,7 +3,8 @@
 //!
 //! The server does not check the subject to which it sends a reply. A client that could change the stream, or get a message
 //! without the API's wrapper, could therefore make the server itself publish a command. Only the controller that sends
-//! commands manages the stream, and no user has access to `DIRECT.GET`.
+//! commands manages the stream, and no user has access to `DIRECT.GET`. A pull request remains such a way to send an empty
+//! request to the API, which suffices to delete a consumer or the stream.
 
 use std::fmt::{self, Write as _};
 
