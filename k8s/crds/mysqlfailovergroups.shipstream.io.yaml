@@ -1790,6 +1790,29 @@ spec:
                 - runID
                 - startTime
                 type: object
+              encryption:
+                additionalProperties:
+                  description: The key without which a site's volume cannot be read.
+                  properties:
+                    fingerprint:
+                      description: Identifies its value.
+                      type: string
+                    key:
+                      description: "The number of its entry in the Secret: 2 for `key-2`."
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    problem:
+                      description: Why a new pod could not start with the Secret as it is now.
+                      type: string
+                  required:
+                  - fingerprint
+                  - key
+                  type: object
+                description: >-
+                  The encryption key that each site needs, if its keyring is built from a Secret.
+                  An unreachable site keeps its entry.
+                type: object
               eventSchedule:
                 description: The application's Event Scheduler events, and the site where they run.
                 properties:

@@ -44,6 +44,8 @@ pub(crate) struct BackupSection {
     pub(crate) work_dir: PathBuf,
     /// The share of that directory's file system that an operation leaves free, as on a node's disk.
     pub(crate) keep_free_percent: u8,
+    /// A directory in memory for the scratch server's keyring. Without it, encrypted data can be neither backed up nor restored.
+    pub(crate) keyring_dir: Option<PathBuf>,
     /// The scratch server's program, of the same release series as the group's servers.
     pub(crate) mysqld: PathBuf,
     /// More options for the scratch server, such as `--innodb-buffer-pool-size=2G` or `--clone-max-data-bandwidth=100`.
@@ -75,6 +77,7 @@ impl Default for BackupSection {
             retention_days: 7,
             work_dir: "/var/lib/bloodraven-backup".into(),
             keep_free_percent: 0,
+            keyring_dir: None,
             mysqld: "mysqld".into(),
             mysqld_options: Vec::new(),
             scratch_memory_bytes: 1 << 30,

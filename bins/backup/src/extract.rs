@@ -14,7 +14,7 @@ use crate::outage;
 use crate::progress::{Progress, Snapshot};
 use crate::restore::{self, planning, rebuild};
 use crate::scratch::check::Scope;
-use crate::scratch::{FILE_SETTINGS, disk};
+use crate::scratch::{FILE_SETTINGS, disk, keyring};
 
 #[derive(clap::Args)]
 pub(crate) struct ExtractArguments {
@@ -63,7 +63,10 @@ pub(crate) fn run(common: &CommonArgs, arguments: ExtractArguments) -> Result<()
             .warnings
             .iter()
             .for_each(|warning| eprintln!("warning: {warning}"));
-        result.and(disk::remove(&work).await)
+        match result {
+ Ok(()) => disk::remove(&work).await,
+ Err(_) => result.and(keyring::remove_with(&config, &work).await),
+ }
     })
 }
 
@@ -89,13 +92,24 @@ async fn extract(
     nix::unistd::syncfs(std::fs::File::open(&copy.data)?)?;
     std::fs::rename(&copy.data, target)?;
     eprintln!("{} has {}", target.display(), restore::describe(&planned));
+    let (mut program, mut options) = (PathBuf::from("mysqld"), Vec::new());
+    if let Some(keyring) = &copy.keyring {
+        eprintln!(
+            "it is encrypted, and cannot be read without {}",
+            keyring.file().display()
+        );
+        let component = keyring.install(&config.mysqld)?;
+        (program, options) = (component.program, component.options.into());
+    }
     let settings = planned.plan.backup.settings.iter();
     eprintln!(
-        "to read it without running its events: mysqld --no-defaults --datadir=DIRECTORY --skip-grant-tables {}",
+        "to read it without running its events: {} --no-defaults --datadir=DIRECTORY --skip-grant-tables {}",
+        program.display(),
         Vec::from_iter(
             settings
                 .filter(|(name, _)| FILE_SETTINGS.contains(&name.as_str()))
                 .map(|(name, value)| format!("'--{name}={value}'"))
+                .chain(options.iter().map(|option| format!("'{option}'")))
                 .chain(
                     planned
                         .plan

@@ -10,6 +10,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_kubernetes::{ConnectOptions, KubernetesStore, StoreOptions};
 use bloodraven_mysql::Administrator;
 use bloodraven_mysql::binlog::{PrintError, Printer, copy_transactions};
+use bloodraven_mysql::keyring::LogFile;
 use bloodraven_ports::{GroupStore as _, ServerAddress};
 use bloodraven_service::{CommonArgs, SystemClock};
 use bloodraven_types::GroupKey;
@@ -41,8 +42,8 @@ async fn show(config: &BackupConfig, arguments: &ShowArguments) -> Result<()> {
     let bucket = config.backup.open_bucket(&config.backup.url)?;
     let (segment, gtid) = (find_segment(&bucket, arguments).await?, arguments.gtid.clone());
     let excerpt = bucket.download(&segment.data, move |file| {
-        let mut excerpt = tempfile::tempfile()?;
-        copy_transactions(file, BufWriter::new(&excerpt), |header| header.gtid == gtid)?;
+        let mut excerpt = LogFile::temporary(tempfile::tempfile()?)?;
+        copy_transactions(file, BufWriter::new(&mut excerpt), |header| header.gtid == gtid)?;
         excerpt.rewind().map(|()| BufReader::new(excerpt))
     });
     let excerpt = excerpt.await?;

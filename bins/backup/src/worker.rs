@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::clients::Clients;
 use crate::progress::Progress;
-use crate::scratch::disk;
+use crate::scratch::{disk, keyring};
 use crate::task::{Task, find_running};
 use crate::{base_backup, outage, restore};
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(mut clients: Clients, kind: OperationKind, fingerprint: 
         result = finish(&task) => result?,
         () = publish_progress(&task) => {}
     }
-    disk::remove(&task.directory).await
+    keyring::remove_with(&task.clients.config.backup, &task.directory).await
 }
 
 /// Whether no number of interruptions may end the operation. A failure would suggest that the group is unchanged.

@@ -1,12 +1,13 @@
 //! `errant`: prints a site's errant transactions, or those that its sidecar saved before they were discarded.
 
 use std::fs::File;
-use std::io::{self, BufReader, Write as _};
-use std::path::PathBuf;
+use std::io::{self, BufReader, Read, Write as _};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use bloodraven_failover::fitness;
 use bloodraven_mysql::binlog::{PrintError, Printer};
+use bloodraven_mysql::keyring::LogFile;
 use bloodraven_ports::contain_panic;
 use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
@@ -88,7 +89,7 @@ async fn print_transactions(source: Transactions, login: Option<Target>) -> anyh
     let mut printer = Printer::new(catalog, |line| writeln!(io::stdout(), "{}", escape_lines(&line)));
     let printed = match source {
         Transactions::InFile(path) => {
-            let file = File::open(&path).with_context(|| path.display().to_string())?;
+            let file = open(&path).with_context(|| path.display().to_string())?;
             printer.print_file(BufReader::new(file)).await
         }
         Transactions::OnServer(wanted) => {
@@ -102,6 +103,15 @@ async fn print_transactions(source: Transactions, login: Option<Target>) -> anyh
         // The message already includes its source, which would otherwise be printed twice.
         printed => printed.map_err(|error| anyhow!("{error}")),
     }
+}
+
+/// Decryption needs a regular file, but plain logs may also come from a pipe.
+fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    Ok(if path.is_file() {
+        Box::new(LogFile::open_tail(path)?)
+    } else {
+        Box::new(File::open(path)?)
+    })
 }
 
 /// `None` if no account was given. The route must outlive the connection.

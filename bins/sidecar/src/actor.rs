@@ -14,7 +14,7 @@ use bloodraven_ports::GroupStore;
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
 use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
-use bloodraven_types::latest::{BinaryLogReport, Group, SidecarReport, UnfencedShutdown};
+use bloodraven_types::latest::{BinaryLogReport, Group, NeededKey, SidecarReport, UnfencedShutdown};
 use bloodraven_types::{GroupKey, SiteName};
 use futures::channel::oneshot;
 use futures::stream::unfold;
@@ -29,7 +29,7 @@ use crate::roles::Roles;
 use crate::saved_tails::SavedTails;
 use crate::shutdown::{FenceMark, ShutdownFence};
 use crate::shutdown_watch::ShutdownWatch;
-use crate::{lifecycle, purger, report};
+use crate::{keyring, lifecycle, purger, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
 /// stops mysqld first. A probe that finds mysqld gone releases the lease, so another site can take over without waiting
@@ -46,6 +46,7 @@ struct RequestSender {
     requests: mpsc::Sender<IncomingRequest>,
     saved_tail: watch::Receiver<TailReport>,
     binary_logs: watch::Receiver<BinaryLogReport>,
+    needed_key: watch::Receiver<Option<NeededKey>>,
     shutdown: ShutdownWatch,
     stop: PendingStop,
 }
@@ -74,6 +75,7 @@ impl Responder for RequestSender {
 
     fn complete_report(&self, report: &mut SidecarReport) {
         report.binary_logs = Some(self.binary_logs.borrow().clone());
+        report.needed_key.clone_from(&self.needed_key.borrow());
         report.unfenced_shutdown = self.shutdown.current();
     }
 }
@@ -126,6 +128,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let stop = PendingStop::default();
     let responder = RequestSender {
         requests,
+        needed_key: keyring::monitor::start(context),
         binary_logs: start_purger(context, Arc::clone(&ctx.server), groups.clone()),
         saved_tail: start_rewinder(context, store.clone(), &group, groups, shutdown.report.subscribe()),
         shutdown,
@@ -204,7 +207,7 @@ async fn start_shutdown_watch(
         server,
         site: SiteName::new(&own.site),
         groups,
-        binlog_index: own.binlog_index.clone(),
+        logs: own.log_files(),
         file: own.state_dir.join("unfenced-shutdown"),
         report: watch::Sender::default(),
     };
@@ -260,17 +263,17 @@ fn start_rewinder(
     shutdown: watch::Receiver<Option<UnfencedShutdown>>,
 ) -> watch::Receiver<TailReport> {
     let own = &context.config.sidecar;
-    let tails = SavedTails::new(&own.state_dir);
+    let tails = SavedTails::new(&own.state_dir, own.keyring_file.clone());
     let (latest, saved_tail) = watch::channel(TailReport {
         saved: tails.read_latest(),
         problem: None,
     });
-    if let Some((binlog_index, pid_file)) = own.binlog_index.clone().zip(own.pid_file.clone()) {
+    if let Some((logs, pid_file)) = own.log_files().zip(own.pid_file.clone()) {
         let rewinder = Rewinder {
             store,
             key: key.clone(),
             site: SiteName::new(&own.site),
-            binlog_index,
+            logs,
             pid_file,
             tails,
             fence: FenceMark::new(&own.state_dir),

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use bloodraven_mysql::binlog::LogFiles;
 use bloodraven_service::config::{CommonConfig, Config, MysqlTlsConfig, Problems};
 use bloodraven_service::wildcard_address;
 use bloodraven_sidecar_api::Identity;
@@ -42,6 +43,10 @@ pub(crate) struct SidecarSection {
     /// The path of mysqld's binary log index, with the logs next to it. Without it, a former primary never rejoins automatically,
     /// and a failover under `SemiSync` waits for a primary that was shut down without a fence.
     pub(crate) binlog_index: Option<PathBuf>,
+    /// The path of the server's keyring, in the format of `component_keyring_file`. Without it, encrypted binary logs cannot be read.
+    pub(crate) keyring_file: Option<PathBuf>,
+    /// The mounted Secret from which the chart builds that keyring. The sidecar then reports the key that the server needs.
+    pub(crate) key_secret_dir: Option<PathBuf>,
     /// The address on which the sidecar serves requests from peers and controllers.
     pub(crate) listen: SocketAddr,
     /// The certificate (PEM), issued for `<site>.<group>.<namespace>.sidecar.bloodraven`.
@@ -65,6 +70,8 @@ impl Default for SidecarSection {
             tls: MysqlTlsConfig::default(),
             pid_file: None,
             binlog_index: None,
+            keyring_file: None,
+            key_secret_dir: None,
             listen: wildcard_address(8443),
             certificate: PathBuf::new(),
             key: PathBuf::new(),
@@ -75,6 +82,14 @@ impl Default for SidecarSection {
 }
 
 impl SidecarSection {
+    /// The server's binary logs, if the sidecar can read them.
+    pub(crate) fn log_files(&self) -> Option<LogFiles> {
+        Some(LogFiles {
+            index: self.binlog_index.clone()?,
+            keyring: self.keyring_file.clone(),
+        })
+    }
+
     /// The TLS identity that the sidecar presents to peers and controllers.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
@@ -115,6 +130,10 @@ impl Config for SidecarConfig {
                 "set both, so that a running server is never rewound",
             );
         }
+        problems.require(
+            "sidecar.binlog-index",
+            own.binlog_index.is_some() || own.key_secret_dir.is_none(),
+        );
         own.tls.validate("sidecar.tls", problems);
         if own.socket.is_some() && own.tls.mode != TlsMode::Disabled {
             problems.add(

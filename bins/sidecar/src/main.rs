@@ -9,6 +9,7 @@
 
 mod actor;
 mod config;
+mod keyring;
 mod lifecycle;
 mod promises;
 mod purger;
@@ -26,6 +27,9 @@ use bloodraven_service::{BoxError, Context};
 use crate::config::SidecarConfig;
 
 fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|word| word == "keyring") {
+        return keyring::run(std::env::args_os().skip(1));
+    }
     bloodraven_service::Service::new(
         "sidecar",
         env!("CARGO_PKG_VERSION"),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bloodraven_failover::repair::rewind::{self, Fork, StartDecision};
 use bloodraven_failover::repair::tail::{Doubt, prove_unacknowledged};
-use bloodraven_mysql::binlog::{self, Cut, Tail};
+use bloodraven_mysql::binlog::{Cut, LogFiles, Tail};
 use bloodraven_ports::GroupStore;
 use bloodraven_types::latest::{Group, UnfencedShutdown};
 use bloodraven_types::rejoin::SavedTail;
@@ -43,7 +43,7 @@ pub(crate) struct Rewinder<S> {
     pub(crate) store: S,
     pub(crate) key: GroupKey,
     pub(crate) site: SiteName,
-    pub(crate) binlog_index: PathBuf,
+    pub(crate) logs: LogFiles,
     /// Its directory is shared with the server's container, so it also has the request and the answer.
     pub(crate) pid_file: PathBuf,
     pub(crate) tails: SavedTails,
@@ -145,8 +145,8 @@ impl<S: GroupStore> Rewinder<S> {
     /// The cut and the server's next UUID. `None` if there is nothing to cut, as after an interrupted start that has already
     /// saved and cut the tail.
     async fn prepare_cut(&self) -> anyhow::Result<Option<(Cut, ServerUuid)>> {
-        let index = self.binlog_index.clone();
-        if !spawn_blocking(move || binlog::was_left_open(&index)).await?? {
+        let logs = self.logs.clone();
+        if !spawn_blocking(move || logs.was_left_open()).await?? {
             return Ok(None);
         }
         // The server was killed during its shutdown, and the status may not show that yet.
@@ -204,8 +204,8 @@ impl<S: GroupStore> Rewinder<S> {
     }
 
     async fn find_tail(&self, fork: &Fork) -> anyhow::Result<Tail> {
-        let (index, history) = (self.binlog_index.clone(), fork.history.clone());
-        Ok(spawn_blocking(move || Tail::find(&index, &history)).await??)
+        let (logs, history) = (self.logs.clone(), fork.history.clone());
+        Ok(spawn_blocking(move || Tail::find(&logs, &history)).await??)
     }
 
     async fn save(&self, fork: &Fork, tail: Tail) -> anyhow::Result<()> {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::{durability, emergency, fitness};
-use bloodraven_mysql::{LocalServer, binlog};
+use bloodraven_mysql::LocalServer;
+use bloodraven_mysql::binlog::LogFiles;
 use bloodraven_ports::{LocalDatabase as _, LocalError};
 use bloodraven_types::SiteName;
 use bloodraven_types::latest::{Group, UnfencedShutdown};
@@ -31,7 +32,7 @@ pub(crate) struct ShutdownWatch {
     pub(crate) server: Arc<LocalServer>,
     pub(crate) site: SiteName,
     pub(crate) groups: watch::Receiver<Option<Group>>,
-    pub(crate) binlog_index: Option<PathBuf>,
+    pub(crate) logs: Option<LogFiles>,
     /// Keeps the report when the sidecar is stopped with its server.
     pub(crate) file: PathBuf,
     pub(crate) report: watch::Sender<Option<UnfencedShutdown>>,
@@ -54,11 +55,10 @@ impl ShutdownWatch {
         }
         if fs::try_exists(self.writes_marker()).await.is_ok_and(|exists| exists) {
             // A reboot removes the socket too, but after a crash the log is open.
-            let is_closed =
-                |index: &PathBuf| index.exists() && binlog::was_left_open(index).is_ok_and(|is_open| !is_open);
+            let is_closed = |logs: &LogFiles| logs.index.exists() && logs.was_left_open().is_ok_and(|is_open| !is_open);
             let is_running = self.server.running_pid().is_some();
             self.server
-                .record_accepts_writes(is_running || self.binlog_index.as_ref().is_some_and(is_closed));
+                .record_accepts_writes(is_running || self.logs.as_ref().is_some_and(is_closed));
         }
     }
 
@@ -106,7 +106,7 @@ impl ShutdownWatch {
     }
 
     async fn watch_server(&self) {
-        let mut index = self.binlog_index.clone();
+        let mut logs = self.logs.clone();
         loop {
             sleep(POLL_INTERVAL).await;
             if self.has_new_shutdown() {
@@ -115,12 +115,12 @@ impl ShutdownWatch {
                 tokio::spawn(self.clone().kill_unless_awaited());
                 self.record(Some(UnfencedShutdown::default())).await;
                 self.server.record_accepts_writes(false);
-                index.clone_from(&self.binlog_index);
+                logs.clone_from(&self.logs);
                 sleep(SESSION_KILL_DURATION).await;
             }
-            if let Err(error) = self.update_report(index.clone()).await {
+            if let Err(error) = self.update_report(logs.clone()).await {
                 tracing::warn!(%error, "cannot find the server's last transaction, so a failover waits for this server");
-                index = None;
+                logs = None;
             }
         }
     }
@@ -149,16 +149,16 @@ impl ShutdownWatch {
     }
 
     /// Adds the last transaction once it is known, and withdraws the report once the server has a role again.
-    async fn update_report(&self, index: Option<PathBuf>) -> anyhow::Result<()> {
+    async fn update_report(&self, logs: Option<LogFiles>) -> anyhow::Result<()> {
         let Some(mut shutdown) = self.report.borrow().clone() else {
             return Ok(());
         };
         let probe = self.server.probe().await;
         if probe.as_ref().is_ok_and(|probe| probe.writable || self.is_replica()) && !self.has_new_shutdown() {
             self.record(None).await;
-        } else if let Some(index) = index.filter(|_| shutdown.last_gtid.is_none()) {
+        } else if let Some(logs) = logs.filter(|_| shutdown.last_gtid.is_none()) {
             let has_exited = matches!(probe, Err(LocalError::Exited(_)));
-            let last = spawn_blocking(move || binlog::final_transaction(&index, has_exited)).await??;
+            let last = spawn_blocking(move || logs.final_transaction(has_exited)).await??;
             shutdown.last_gtid = last.map(|gtid| gtid.to_string());
             self.record(Some(shutdown)).await;
         }

@@ -83,6 +83,11 @@ mysql:
   # How long a pod may take to stop: up to 60 s to move the primary, and the rest for mysqld to shut down.
   terminationGracePeriodSeconds: 120
 
+encryption:
+  # A Secret with the entries key-1, key-2 and so on. The newest encrypts tables and the redo, undo and binary logs. Keep a copy
+  # outside the cluster. This cannot be turned off again; see k8s/docs/encryption.md.
+  keySecret: ""
+
 # Passwords of the servers' local accounts and of the application account.
 accounts:
   # Secret with the keys `root-password`, `fence-password` and `app-password`, and `proxy-password`, `verify-password`

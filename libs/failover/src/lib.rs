@@ -16,6 +16,7 @@ pub mod checks;
 pub mod deadlines;
 pub mod durability;
 pub mod emergency;
+pub mod encryption;
 pub mod fitness;
 pub mod health;
 pub mod kills;

@@ -50,6 +50,7 @@ mod group_access;
 mod guard;
 mod host;
 mod inserts;
+pub mod keyring;
 mod local;
 mod login;
 mod options;

@@ -18,6 +18,9 @@ pub const SCHEDULED_FAILOVER: &str = "bloodraven.shipstream.io/scheduled-failove
 /// Set by the admission controller while the primary's pod is terminating: `<site>`. A planned failover away from that
 /// site ignores the cooldown and deployment holds, like the emergency failover that would otherwise follow.
 pub const TERMINATING_PRIMARY: &str = "bloodraven.shipstream.io/terminating-primary";
+/// Set by `rollout` when it restarts a site to rotate its keys: `<site>:key=key-<number>`. A planned failover to that site is
+/// refused until it is a replica with that key.
+pub const ROTATING_KEYRING: &str = "bloodraven.shipstream.io/rotating-keyring";
 /// Cancels a planned failover that is waiting in admission: `<runID>`. Removing the request annotation, while it is
 /// still present, has the same effect. This annotation is removed when the run ends.
 pub const CANCEL: &str = "bloodraven.shipstream.io/cancel-planned-failover";

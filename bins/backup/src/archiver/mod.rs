@@ -231,7 +231,8 @@ impl Session<'_> {
                 }
                 Some(Ok(received)) => {
                     if let Received::Last(_, header, summary) = &received
-                        && let Some(clause) = summary.unreplayable_clause()
+                        && let Some(clause) =
+                            summary.unreplayable_clause(self.clients.config.backup.keyring_dir.is_some())
                     {
                         return Ok(End::Unreplayable(header.gtid.clone(), clause));
                     }

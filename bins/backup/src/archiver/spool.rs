@@ -1,6 +1,5 @@
 //! Collects transactions in a temporary file until they are uploaded, since one can be larger than the memory.
 
-use std::fs::File;
 use std::io::{self, BufWriter, Read as _, Seek as _, Take, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -8,6 +7,7 @@ use anyhow::{Context as _, Result};
 use bloodraven_archive::{Commit, Notable, Segment};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::Received;
+use bloodraven_mysql::keyring::LogFile;
 
 /// A larger transaction has a segment to itself.
 const SEGMENT_BYTES: u64 = 32 << 20;
@@ -18,7 +18,7 @@ const MAX_NOTABLE: usize = 1000;
 pub(super) struct Spool {
     directory: PathBuf,
     file_header: Vec<u8>,
-    file: BufWriter<File>,
+    file: BufWriter<LogFile>,
     /// Describes the complete transactions in the file.
     segment: Segment,
     last: Option<Commit>,
@@ -28,7 +28,11 @@ pub(super) struct Spool {
 impl Spool {
     pub(super) fn new(directory: &Path) -> Result<Self> {
         Ok(Self {
-            file: BufWriter::new(tempfile::tempfile_in(directory).with_context(|| cannot_write(directory))?),
+            file: BufWriter::new(
+                tempfile::tempfile_in(directory)
+                    .and_then(LogFile::temporary)
+                    .with_context(|| cannot_write(directory))?,
+            ),
             directory: directory.to_owned(),
             file_header: Vec::new(),
             segment: Segment::default(),
@@ -62,7 +66,7 @@ impl Spool {
     }
 
     /// Removes the complete transactions, and discards an incomplete one.
-    pub(super) fn take(&mut self) -> Result<Option<(Take<File>, Segment, Commit)>> {
+    pub(super) fn take(&mut self) -> Result<Option<(Take<LogFile>, Segment, Commit)>> {
         let Some(last) = self.last.take() else {
             return Ok(None);
         };
@@ -70,7 +74,10 @@ impl Spool {
         self.file_header = full.file_header;
         full.file.rewind().with_context(|| cannot_write(&self.directory))?;
         Ok(Some((
-            full.file.into_inner()?.take(full.segment.bytes),
+            full.file
+                .into_inner()
+                .map_err(io::IntoInnerError::into_error)?
+                .take(full.segment.bytes),
             full.segment,
             last,
         )))

@@ -136,7 +136,10 @@ impl Donor {
                 );
             }
         }
-        let tls = if options.replication_tls.channel.mode == TlsMode::Disabled {
+        // MySQL clones encrypted data only over TLS.
+        let tls = if options.replication_tls.channel.mode == TlsMode::Disabled
+            && clients.config.backup.keyring_dir.is_none()
+        {
             "NO SSL"
         } else {
             "SSL"

@@ -16,7 +16,7 @@ use crate::archiver;
 use crate::clients::Clients;
 use crate::progress::Metered;
 use crate::scratch::check::Scope;
-use crate::scratch::{Launcher, check, disk};
+use crate::scratch::{Launcher, check, disk, keyring};
 use crate::sites::{self, Server};
 use crate::sql;
 use crate::task::Task;
@@ -41,7 +41,7 @@ pub(crate) async fn take(task: &Task) -> Result<String> {
         }
         let error = match Donor::choose(&task.clients, &group, &head, &failed_donors).await {
             Ok(mut donor) => {
-                check::refuse_unsupported(&mut donor.session).await?;
+                check::refuse_unsupported(&task.clients.config.backup, &mut donor.session).await?;
                 other_engines::check_access(task, &mut donor).await?;
                 let site: SiteName = donor.address.site.clone();
                 match Box::pin(make_copy(task, &head, donor, &Scope::all(accepted))).await {
@@ -63,9 +63,7 @@ pub(crate) async fn take(task: &Task) -> Result<String> {
     task.progress.begin("Uploading", "compressing and encrypting the copy");
     let (bucket, progress, bytes) = (&task.clients.bucket, task.progress.clone(), manifest.bytes);
     let upload = bucket.upload_backup(&manifest.id, move |output| {
-        let mut tar = tar::Builder::new(Metered::new(output, progress, bytes));
-        tar.append_dir_all(".", copy.data)?;
-        tar.finish()
+        keyring::pack(Metered::new(output, progress, bytes), &copy.data, copy.keyring.as_ref())
     });
     manifest.data = upload.await?;
     // A later attempt may have deleted these parts as remains.
@@ -87,7 +85,7 @@ pub(crate) async fn take(task: &Task) -> Result<String> {
 /// Returns a stopped, checked copy, and its manifest without the data.
 async fn make_copy(task: &Task, before: &Entry, mut donor: Donor, scope: &Scope) -> Result<(Manifest, Launcher)> {
     let (clients, config) = (&task.clients, &task.clients.config.backup);
-    disk::recreate(&task.directory).await?;
+    keyring::recreate_with(config, &task.directory).await?;
     let mut manifest = Manifest {
         donor: donor.address.site.to_string(),
         settings: donor.settings().await?,
@@ -117,7 +115,7 @@ async fn make_copy(task: &Task, before: &Entry, mut donor: Donor, scope: &Scope)
     manifest.id = format!("{}-{:06}", time.strftime("%Y%m%dT%H%M%SZ"), time.subsec_microsecond());
     (manifest.entry_after, manifest.time) = (after.number, time);
     // The controllers' account may not see every table, and one may be new.
-    check::refuse_unsupported(&mut scratch.session).await?;
+    check::refuse_unsupported(config, &mut scratch.session).await?;
     manifest.enabled_events = sites::enabled_events(&clients.group().await?);
     manifest
         .incomplete_tables

@@ -11,7 +11,7 @@ use super::replay;
 use crate::config::BackupSection;
 use crate::progress::{Metered, Progress};
 use crate::scratch::check::Scope;
-use crate::scratch::{Launcher, Scratch, check, disk};
+use crate::scratch::{Launcher, Scratch, check, disk, keyring};
 use crate::sql;
 
 /// How to start the copy that [`rebuild`] leaves in `directory`.
@@ -34,18 +34,24 @@ pub(crate) async fn rebuild(
     );
     launcher.check_program().await?;
     progress.begin("Downloading", format!("downloading backup {}", backup.id));
-    disk::recreate(directory).await?;
+    keyring::recreate_with(config, directory).await?;
     disk::require_space(directory, backup.bytes, 0)?;
-    let (data, meter, bytes) = (launcher.data.clone(), progress.clone(), backup.bytes);
+    let (copy, meter, bytes) = (launcher.clone(), progress.clone(), backup.bytes);
     let download = bucket.download_backup(&backup.id, move |file| {
-        tar::Archive::new(Metered::new(file, meter, bytes)).unpack(data)
+        keyring::unpack(Metered::new(file, meter, bytes), &copy.data, copy.keyring.as_ref())
     });
-    download.await.with_context(|| {
+    let has_keyring = download.await.with_context(|| {
         format!(
             "cannot download backup {} (--backup with --time begins with an earlier one)",
             backup.id
         )
     })?;
+    if launcher.keyring.is_some() && !has_keyring {
+        progress.warn(format!(
+            "backup {} predates encryption, so its tables are written in plain text",
+            backup.id
+        ));
+    }
     progress.begin("Recovering", "starting the copy");
     let started = launcher.start().await;
     let mut scratch =

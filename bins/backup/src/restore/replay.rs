@@ -12,6 +12,7 @@ use bloodraven_archive::{Manifest, Replay};
 use bloodraven_bucket::Bucket;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::{copy_transactions, is_about_accounts};
+use bloodraven_mysql::keyring::LogFile;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::progress::Progress;
 use crate::scratch::check::Scope;
+use crate::scratch::keyring::ScratchKeyring;
 use crate::scratch::{Scratch, federated};
 use crate::sql;
 use crate::table::Table;
@@ -151,17 +153,22 @@ async fn load(scratch: &mut Scratch, bucket: &Bucket, batch: &[Replay]) -> Resul
     let batch = Vec::from_iter(batch.iter().filter(|replay| !executed.contains(&replay.gtids)).cloned());
     let directory = scratch.launcher.temporary_directory();
     let path = |number: usize| directory.join(format!("relay-restore.{number:06}"));
+    let key = &scratch
+        .launcher
+        .keyring
+        .as_ref()
+        .map(ScratchKeyring::relay_log_key)
+        .transpose()?;
     let largest = batch.iter().map(|replay| replay.data.stored_bytes).fold(1, u64::max);
     let concurrency = usize::try_from((DOWNLOAD_BYTES / largest).clamp(1, MAX_DOWNLOADS))?;
     let downloads =
         futures::stream::iter(batch.clone())
             .enumerate()
             .map(|(index, Replay { data, gtids, .. })| async move {
-                let path = path(index + 1);
+                let (path, key) = (path(index + 1), key.clone());
                 let copy = bucket.download(&data, move |file| {
-                    copy_transactions(file, BufWriter::new(File::create(path)?), |header| {
-                        gtids.contains(&header.gtid)
-                    })
+                    let relay_log = LogFile::create(File::create(path)?, key.as_ref())?;
+                    copy_transactions(file, BufWriter::new(relay_log), |header| gtids.contains(&header.gtid))
                 });
                 copy.await.context("cannot download the binary log")
             });

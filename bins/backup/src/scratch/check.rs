@@ -8,7 +8,8 @@ use bloodraven_archive::TableSelector;
 use bloodraven_mysql::Administrator;
 use bloodraven_types::text::listed;
 
-use super::Scratch;
+use super::{Scratch, keyring};
+use crate::config::BackupSection;
 use crate::progress::Progress;
 use crate::sql;
 use crate::table::Table;
@@ -17,24 +18,24 @@ const MAX_SESSIONS: usize = 4;
 /// Each damaged table can cost a restart.
 const MAX_REFUSED_TABLES: usize = 10;
 
-/// Each query lists what cannot be backed up, and is followed by the reason and the fix.
-const REFUSALS: [(&str, &str, &str); 2] = [
-    (
-        "SELECT name FROM information_schema.innodb_tablespaces WHERE encryption = 'Y' \
+/// A query that lists what cannot be backed up, the reason and the fix.
+type Refusal = (&'static str, &'static str, &'static str);
+
+const ENCRYPTED: Refusal = (
+    "SELECT name FROM information_schema.innodb_tablespaces WHERE encryption = 'Y' \
          UNION SELECT CONCAT('new tables in ', schema_name) FROM information_schema.schemata WHERE default_encryption = 'YES' \
          UNION SELECT 'default_table_encryption' FROM DUAL WHERE @@GLOBAL.default_table_encryption \
          UNION SELECT 'innodb_redo_log_encrypt' FROM DUAL WHERE @@innodb_redo_log_encrypt \
          UNION SELECT 'innodb_undo_log_encrypt' FROM DUAL WHERE @@innodb_undo_log_encrypt",
-        "encrypted tablespaces and logs cannot be backed up",
-        "turn their encryption off, and encrypt the volume instead",
-    ),
-    (
-        "SELECT t.name FROM information_schema.innodb_tablespaces t JOIN information_schema.innodb_datafiles f USING (space) \
+    "without a keyring, encrypted tablespaces and logs cannot be backed up",
+    keyring::ADVICE,
+);
+const OUTSIDE_DATA_DIR: Refusal = (
+    "SELECT t.name FROM information_schema.innodb_tablespaces t JOIN information_schema.innodb_datafiles f USING (space) \
          WHERE t.space_type IN ('Single', 'General') AND (f.path LIKE '/%' OR f.path LIKE '../%')",
-        "these tablespaces have a path of their own, which a backup would not include",
-        "move their tables into the data directory",
-    ),
-];
+    "these tablespaces have a path of their own, which a backup would not include",
+    "move their tables into the data directory",
+);
 
 /// `CHECK TABLE` reads the indexes, but not the long values that are stored outside them.
 const TABLES: &str = "SELECT t.table_schema AS schema_name, t.table_name AS table_name, \
@@ -65,8 +66,9 @@ impl Scope {
 }
 
 /// Fails with the names of whatever a backup of this server would lack.
-pub(crate) async fn refuse_unsupported(session: &mut Administrator) -> Result<()> {
-    for (query, reason, fix) in REFUSALS {
+pub(crate) async fn refuse_unsupported(config: &BackupSection, session: &mut Administrator) -> Result<()> {
+    let encrypted = config.keyring_dir.is_none().then_some(ENCRYPTED);
+    for (query, reason, fix) in encrypted.into_iter().chain([OUTSIDE_DATA_DIR]) {
         let rows = sql::rows(session, query).await?;
         let names = rows
             .iter()

@@ -3,6 +3,7 @@
 pub(crate) mod check;
 pub(crate) mod disk;
 pub(crate) mod federated;
+pub(crate) mod keyring;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -20,6 +21,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
+use self::keyring::ScratchKeyring;
 use crate::config::BackupSection;
 use crate::sql;
 
@@ -81,6 +83,8 @@ const OPTIONS: [&str; 24] = [
     "--loose-sha256-password-auto-generate-rsa-keys=OFF",
     "--loose-caching-sha2-password-auto-generate-rsa-keys=OFF",
 ];
+/// These logs have the rows of encrypted tables.
+const KEYRING_OPTIONS: [&str; 2] = ["--innodb-redo-log-encrypt=ON", "--innodb-undo-log-encrypt=ON"];
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// For this process, the server's other buffers, and the appliers' queues.
 const OVERHEAD_BYTES: u64 = 768 << 20;
@@ -93,6 +97,7 @@ const QUOTED_ERRORS: usize = 3;
 pub(crate) struct Launcher {
     program: PathBuf,
     pub(crate) data: PathBuf,
+    pub(crate) keyring: Option<ScratchKeyring>,
     /// Later options override earlier ones.
     pub(crate) options: Vec<String>,
     /// Whether the server runs in UTC instead of this process's time zone.
@@ -125,6 +130,7 @@ impl Launcher {
         let options = OPTIONS.map(str::to_owned).into_iter().chain(inherited);
         Ok(Self {
             program: config.mysqld.clone(),
+            keyring: data.parent().and_then(|work| ScratchKeyring::of(config, work)),
             data,
             uses_utc: false,
             options: options.chain(config.mysqld_options.iter().cloned()).collect(),
@@ -188,7 +194,11 @@ impl Launcher {
 
     /// Creates an empty data directory.
     pub(crate) async fn initialize(&self) -> Result<()> {
-        let status = self.command()?.arg("--initialize-insecure").status().await?;
+        let status = self
+            .command(&self.program)?
+            .arg("--initialize-insecure")
+            .status()
+            .await?;
         ensure!(
             status.success(),
             "cannot initialize the scratch server: {}",
@@ -213,7 +223,17 @@ impl Launcher {
         );
         std::fs::write(run.path().join("init-file"), account).context("cannot write to the temporary directory")?;
         let files = ["init-file", "socket", "pid-file"].map(|option| path_option(option, &run.path().join(option)));
-        let mut process = self.command()?.args(files).spawn()?;
+        let mut command = match self.keyring.clone() {
+            Some(keyring) => {
+                let program = self.program.clone();
+                let component = tokio::task::spawn_blocking(move || keyring.install(&program)).await??;
+                let mut command = self.command(&component.program)?;
+                command.args(component.options).args(KEYRING_OPTIONS);
+                command
+            }
+            None => self.command(&self.program)?,
+        };
+        let mut process = command.args(files).spawn()?;
         loop {
             if process.try_wait()?.is_some() {
                 bail!("the scratch server does not start: {}", self.logged_errors());
@@ -261,14 +281,14 @@ impl Launcher {
         }
     }
 
-    fn command(&self) -> Result<Command> {
+    fn command(&self, program: &Path) -> Result<Command> {
         let temporary = self.temporary_directory();
         std::fs::create_dir_all(&temporary)?;
         // This path stays valid if an upgrade replaces the file.
         let mut command = Command::new("/proc/self/exe");
         command
             .args(["tether", &std::process::id().to_string()])
-            .arg(&self.program)
+            .arg(program)
             .args([
                 "--",
                 "--no-defaults",

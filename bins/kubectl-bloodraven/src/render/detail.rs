@@ -10,6 +10,7 @@ use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
 use super::emergency::emergency;
 use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
+use super::keys::key_rows;
 use super::operations::operations;
 use super::recovery::recovery;
 use super::staleness::describe_stale_status;
@@ -102,6 +103,7 @@ fn header(seen: &GroupSnapshot, verdict: &Verdict, now: Timestamp) -> Vec<(&'sta
         ("Last failover", or_placeholder(last)),
     ];
     rows.extend(dns(group).map(|record| ("DNS", record)));
+    rows.extend(key_rows(group));
     if seen.liveness.absent_controllers.is_none() {
         let unknown = "their Leases are not visible, so their loss may show only after two minutes";
         rows.push(("Controllers", unknown.to_owned()));

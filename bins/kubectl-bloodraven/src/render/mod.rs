@@ -10,6 +10,7 @@ mod emergency;
 mod explain;
 mod findings;
 pub(crate) mod formatting;
+mod keys;
 mod list;
 mod operations;
 mod reasons;

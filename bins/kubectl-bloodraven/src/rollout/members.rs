@@ -5,7 +5,7 @@ use std::fmt;
 
 use anyhow::{Context, anyhow};
 use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, KeyNumber};
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -18,6 +18,9 @@ use crate::pods::items;
 
 /// The termination message that the chart's `settings.sh` leaves when it falls back to a server's previous settings.
 pub(super) const SETTINGS_REJECTION: &str = "mysqld did not start with the new settings";
+
+/// The chart's volume of the Secret with the encryption keys.
+const KEY_VOLUME: &str = "bloodraven-keys";
 
 /// What a pod runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +41,12 @@ pub(super) struct Member {
     pub(super) is_outdated: bool,
     /// Whether mysqld did not start with the pod's settings. The server may be healthy with its previous ones.
     pub(super) has_rejected_settings: bool,
+    /// The Secret from which the next pod builds its keyring.
+    pub(super) key_secret: Option<String>,
+    /// The newest key that this pod has.
+    pub(super) key: Option<KeyNumber>,
+    /// The key that a restart rotates to, if it is a newer one.
+    pub(super) next_key: Option<KeyNumber>,
 }
 
 impl fmt::Display for Member {
@@ -96,6 +105,9 @@ pub(super) fn find(group: &Group, sets: &[DynamicObject], pods: &[DynamicObject]
                 is_ready: pod.is_some_and(is_ready),
                 is_outdated: pod.is_some() && labels.get("controller-revision-hash").map(String::as_str) != revision,
                 has_rejected_settings: pod.is_some_and(has_rejected_settings),
+                key_secret: key_secret(set),
+                key: pod.and_then(staged_key),
+                next_key: None,
             };
             for site in &group.spec.sites {
                 if is_mysql_pod(group, site, &labels) {
@@ -131,4 +143,16 @@ fn has_rejected_settings(pod: &DynamicObject) -> bool {
     items(&pod.data, "/status/containerStatuses")
         .filter_map(|container| container.pointer("/lastState/terminated/message")?.as_str())
         .any(|message| message.trim() == SETTINGS_REJECTION)
+}
+
+fn key_secret(set: &DynamicObject) -> Option<String> {
+    let mut volumes = items(&set.data, "/spec/template/spec/volumes");
+    let volume = volumes.find(|volume| volume.get("name").is_some_and(|name| name == KEY_VOLUME))?;
+    Some(volume.pointer("/secret/secretName")?.as_str()?.to_owned())
+}
+
+/// An init container reports the key. The group's status may still describe the previous pod.
+fn staged_key(pod: &DynamicObject) -> Option<KeyNumber> {
+    items(&pod.data, "/status/initContainerStatuses")
+        .find_map(|container| KeyNumber::from_name(container.pointer("/state/terminated/message")?.as_str()?))
 }

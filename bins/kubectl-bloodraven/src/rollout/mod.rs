@@ -5,6 +5,7 @@
 //! deployments and other rollouts at the moment of the decision, and leaves emergency failover on while the pod
 //! restarts.
 
+mod keys;
 mod members;
 mod plan;
 #[cfg(test)]
@@ -12,13 +13,15 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
+use bloodraven_failover::encryption::rotation_mark;
 use bloodraven_failover::ownership::claimant::Claimant;
+use bloodraven_types::annotation::ROTATING_KEYRING;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{ConfigDuration, SiteName, SiteState};
 
 use self::members::{Member, Workload};
 use self::plan::{Step, is_left_out, next_step};
-use crate::api::Server;
+use crate::api::{Server, WriteOutcome};
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
 use crate::promote::{self, print_progress};
@@ -37,6 +40,8 @@ struct Snapshot {
     group: Group,
     members: Vec<Member>,
     step: Step,
+    /// Whether the stored group names a site as rotating. `group` does not, because the pods show when that is over.
+    has_rotation_mark: bool,
 }
 
 /// A step that waits for confirmation by newer probes.
@@ -88,6 +93,11 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
             Step::Wait(reason) => Some(reason.clone()),
             Step::Restart(_) | Step::FailOver { .. } | Step::Refuse(_) | Step::Done if !is_confirmed => {
                 Some("the topology manager has not reported new probes of all sites".to_owned())
+            }
+            Step::FailOver { .. } | Step::Done if snapshot.has_rotation_mark => {
+                // After a conflict, the next pass tries again.
+                server.annotate(&snapshot.group, ROTATING_KEYRING, None).await?;
+                Some("ending the site's key rotation".to_owned())
             }
             Step::Restart(member) => restart(server, &options.group, member).await?,
             Step::FailOver { source, target } => {
@@ -176,7 +186,12 @@ async fn restart(server: &Server, name: &str, member: &Member) -> anyhow::Result
         return Ok(Some(refusal.to_string()));
     }
     let deletion = async {
-        if Snapshot::read(server, name).await?.step != Step::Restart(member.clone()) {
+        let Snapshot { group, step, .. } = Snapshot::read(server, name).await?;
+        let mark = member.next_key.map(|key| rotation_mark(&member.site, key));
+        if step != Step::Restart(member.clone())
+            || mark.is_some()
+                && server.annotate(&group, ROTATING_KEYRING, mark.as_deref()).await? == WriteOutcome::Conflict
+        {
             return Ok(Some("the group has changed".to_owned()));
         }
         members::delete(server, member).await.map(|()| None)
@@ -211,9 +226,17 @@ impl Snapshot {
     async fn read(server: &Server, name: &str) -> anyhow::Result<Self> {
         let mut group = server.group(name).await?;
         group.holds = server.active_holds(&group).await?;
-        let members = members::list(server, &group).await?;
-        let step = next_step(&group, &members, clock::now());
-        Ok(Self { group, members, step })
+        let has_rotation_mark = group.annotations.remove(ROTATING_KEYRING).is_some();
+        let mut members = members::list(server, &group).await?;
+        let secrets = keys::read_secrets(server, &members).await?;
+        let step =
+            keys::compare(&group, &mut members, &secrets).unwrap_or_else(|| next_step(&group, &members, clock::now()));
+        Ok(Self {
+            group,
+            members,
+            step,
+            has_rotation_mark,
+        })
     }
 
     /// Lists the outdated pods, and the sites that the rollout skips.

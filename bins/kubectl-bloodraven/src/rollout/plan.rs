@@ -35,6 +35,11 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Wait(reason) => write!(f, "waiting: {reason}"),
+            Self::Restart(
+                member @ Member {
+                    next_key: Some(key), ..
+                },
+            ) => write!(f, "restarting {member} to rotate to {key}"),
             Self::Restart(member) => write!(f, "restarting {member}"),
             Self::FailOver { source, target } => write!(f, "failing over from {source} to {target}"),
             Self::Refuse(reason) => write!(f, "refused: {reason}"),

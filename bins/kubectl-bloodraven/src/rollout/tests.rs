@@ -1,5 +1,7 @@
 //! Tests of how a rollout finds its pods and chooses its steps.
 
+mod keys;
+
 use std::time::Duration;
 
 use bloodraven_types::annotation::{PAUSED_SITES, PLANNED_FAILOVER};
@@ -51,6 +53,9 @@ fn member(site: &str, pod: &str, is_outdated: bool) -> Member {
         is_ready: true,
         is_outdated,
         has_rejected_settings: false,
+        key_secret: None,
+        key: None,
+        next_key: None,
     }
 }
 

@@ -1,10 +1,10 @@
 //! Copies a file from a site's sidecar.
 
-use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use bloodraven_mysql::keyring::LogFile;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::latest::Group;
 use k8s_openapi::api::core::v1;
@@ -19,9 +19,9 @@ use crate::pods;
 /// With this flag and a path, the plugin copies that file to its output. The sidecar's image has the plugin but no `cat`.
 pub(crate) const COPY_FLAG: &str = "--copy-to-stdout";
 
-/// The part of [`download`] that runs in the sidecar's container.
+/// The part of [`download`] that runs in the sidecar's container, which has the keys of an encrypted tail.
 pub(crate) fn copy_to_stdout(path: &Path) -> io::Result<()> {
-    io::copy(&mut File::open(path)?, &mut io::stdout())?;
+    io::copy(&mut LogFile::open_tail(path)?, &mut io::stdout())?;
     io::stdout().flush()
 }
 

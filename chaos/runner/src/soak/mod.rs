@@ -53,9 +53,13 @@ pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
         binary_dir: workspace.programs(),
         checkout: workspace.root().to_owned(),
         rejoins: options.rejoin,
+        is_encrypted: options.encrypted,
     };
     if options.rejoin {
         command.push_str(" --rejoin");
+    }
+    if options.encrypted {
+        command.push_str(" --encrypted");
     }
     if let Some(dir) = &options.programs {
         product.binary_dir = dir

@@ -42,6 +42,7 @@ pub(super) struct Product {
     pub(super) checkout: PathBuf,
     /// Whether sites rejoin automatically.
     pub(super) rejoins: bool,
+    pub(super) is_encrypted: bool,
 }
 
 /// Everything stops when this is dropped.
@@ -85,6 +86,9 @@ impl Testbed {
         }
         if archives {
             options = options.with_backup(Storage::S3);
+        }
+        if product.is_encrypted {
+            options = options.with_encryption();
         }
         if !product.rejoins {
             options = options.with_manual_rejoin();
@@ -182,6 +186,10 @@ impl Testbed {
     }
 
     pub(super) async fn start_server(&self, site: &str) -> anyhow::Result<()> {
+        if self.stack.is_encrypted() {
+            self.stack.add_key()?;
+            self.stack.discard_staged_keys(site)?;
+        }
         if !self.rejoins {
             self.stack.lab().start(&ProcessName::mysql(site)).await?;
         } else if self.stack.start_server(site).await? {

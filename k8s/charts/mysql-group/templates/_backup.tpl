@@ -67,6 +67,9 @@ key-file = "/etc/bloodraven/key"
 job-template-file = "/etc/bloodraven/job.json"
 retention-days = {{ int64 $own.retentionDays }}
 site-volume-bytes = {{ include "mysql-group.bytes" .Values.mysql.storage.size }}
+{{- if (.Values.encryption).keySecret }}
+keyring-dir = "/run/keyring"
+{{- end }}
 {{- if not ($own.jobs.storage).size }}
 {{- /* The kubelet evicts pods at 10 %. */}}
 keep-free-percent = 12
@@ -170,6 +173,9 @@ spec:
         - {name: files, mountPath: /etc/bloodraven, readOnly: true}
         - {name: work, mountPath: /var/lib/bloodraven-backup}
         - {name: temporary, mountPath: /tmp}
+        {{- if ($values.encryption).keySecret }}
+        - {name: keyring, mountPath: /run/keyring}
+        {{- end }}
         {{- if $isWorker }}
         - {name: program, mountPath: /opt/bloodraven, readOnly: true}
         {{- end }}
@@ -211,6 +217,9 @@ spec:
       emptyDir: {}
       {{- end }}
     - {name: temporary, emptyDir: {}}
+    {{- if ($values.encryption).keySecret }}
+    - {name: keyring, emptyDir: {medium: Memory}}
+    {{- end }}
     {{- if $isWorker }}
     - {name: program, emptyDir: {}}
     {{- end }}

@@ -212,7 +212,8 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{/* The sidecar container. Takes a dict of `root` and `site`. */}}
 {{- define "mysql-group.sidecar" -}}
 {{- $root := .root -}}
-{{- $readsLogs := or (include "mysql-group.rewinds" $root) (eq (($root.Values.spec).durability | toString) "SemiSync") -}}
+{{- $isEncrypted := ($root.Values.encryption).keySecret -}}
+{{- $readsLogs := or $isEncrypted (include "mysql-group.rewinds" $root) (eq (($root.Values.spec).durability | toString) "SemiSync") -}}
 - name: sidecar
   image: {{ include "mysql-group.image" (dict "image" $root.Values.sidecar.image "tag" $root.Chart.AppVersion) | quote }}
   imagePullPolicy: {{ $root.Values.sidecar.image.pullPolicy | quote }}
@@ -221,6 +222,10 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
     - "--config=/etc/bloodraven/config/{{ .site.name }}.toml"
     {{- if $readsLogs }}
     - --set=sidecar.binlog-index=/var/lib/mysql/binlog.index
+    {{- end }}
+    {{- if $isEncrypted }}
+    - --set=sidecar.keyring-file=/run/keyring/keyring
+    - --set=sidecar.key-secret-dir=/etc/mysql-keys
     {{- end }}
     {{- range $key, $value := $root.Values.sidecar.settings }}
     - {{ printf "--set=%s=%s" $key (include "mysql-group.scalar" $value) | quote }}
@@ -250,6 +255,10 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
     - {name: data, mountPath: /var/lib/bloodraven, subPath: sidecar}
     {{- if $readsLogs }}
     - {name: data, mountPath: /var/lib/mysql, subPath: mysql, readOnly: true}
+    {{- end }}
+    {{- if $isEncrypted }}
+    - {name: run, mountPath: /run/keyring, subPath: keyring, readOnly: true}
+    - {name: bloodraven-keys, mountPath: /etc/mysql-keys, readOnly: true}
     {{- end }}
     - {name: run, mountPath: /run/mysqld, subPath: mysqld}
     - {name: start, mountPath: /etc/bloodraven/config, readOnly: true}

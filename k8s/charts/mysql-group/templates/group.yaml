@@ -3,6 +3,7 @@
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- /* The controllers also store the failover record in these annotations, so preserve the existing values. */ -}}
 {{- $found := lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace $group -}}
+{{- include "mysql-group.checkEncryption" (dict "root" . "found" $found) -}}
 {{- $record := dict -}}
 {{- range $name, $value := dig "metadata" "annotations" (dict) $found -}}
 {{- if hasPrefix "bloodraven.shipstream.io/last-failover" $name }}{{ $_ := set $record $name $value }}{{ end -}}

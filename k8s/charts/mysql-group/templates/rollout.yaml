@@ -14,6 +14,9 @@ rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
   - {apiGroups: [""], resources: [pods, events], verbs: [list]}
+  {{- with (.Values.encryption).keySecret }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ . | quote }}], verbs: [get]}
+  {{- end }}
   - apiGroups: [""]
     resources: [pods]
     resourceNames:

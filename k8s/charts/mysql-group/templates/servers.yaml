@@ -4,6 +4,7 @@
 {{- $image := include "mysql-group.image" (dict "image" .Values.mysql.image) -}}
 {{- $isNative := semverCompare ">=1.29.0-0" .Capabilities.KubeVersion.Version -}}
 {{- $mysqlSecret := include "mysql-group.mysqlSecret" . -}}
+{{- $keySecret := (.Values.encryption).keySecret -}}
 {{- $ids := dict -}}
 {{- range $site := .Values.sites }}
 {{- $id := include "mysql-group.serverId" (dict "root" $ "site" $site.name) }}
@@ -116,6 +117,9 @@ spec:
             - {name: start-source, mountPath: /etc/mysql-start-source, readOnly: true}
             - {name: start, mountPath: /etc/mysql-start}
             {{- include "mysql-group.serverMounts" $ | nindent 12 }}
+        {{- if $keySecret }}
+        {{- include "mysql-group.keyringContainer" $ | nindent 8 }}
+        {{- end }}
         {{- if $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
           # The sidecar stops after mysqld, sees it exit and releases the write lease, so another site can take over
@@ -126,7 +130,8 @@ spec:
         - name: mysql
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
-          command: [/bin/sh, /etc/mysql-start/start.sh, /bin/sh, /etc/mysql-start/settings.sh, {{ if include "mysql-group.rewinds" $ }}/bin/sh, /etc/mysql-start/rewind.sh, {{ end }}mysqld]
+          command: [/bin/sh, /etc/mysql-start/start.sh, /bin/sh, /etc/mysql-start/settings.sh, {{ if include "mysql-group.rewinds" $ }}/bin/sh, /etc/mysql-start/rewind.sh, {{ end }}
+            {{- if $keySecret }}/etc/mysql-start/bloodraven-sidecar, keyring, exec, /var/lib/mysql, /run/keyring, {{ end }}mysqld]
           args:
             - --defaults-file=/etc/mysql-start/my.cnf
             {{- range include "mysql-group.sizes" (dict "resources" $resources "storage" $.Values.mysql.storage "settings" (list $.Values.mysql.settings $site.settings)) | fromYamlArray }}
@@ -177,6 +182,9 @@ spec:
           volumeMounts:
             - {name: start, mountPath: /etc/mysql-start, readOnly: true}
             - {name: data, mountPath: /var/lib/mysql-start, subPath: start}
+            {{- if $keySecret }}
+            - {name: run, mountPath: /run/keyring, subPath: keyring}
+            {{- end }}
             {{- include "mysql-group.serverMounts" $ | nindent 12 }}
         {{- if not $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
@@ -211,6 +219,10 @@ spec:
                   items:
                     - path: my.cnf
                       fieldRef: {fieldPath: "metadata.annotations['bloodraven.shipstream.io/my.cnf']"}
+        {{- with $keySecret }}
+        - name: bloodraven-keys
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+        {{- end }}
         - name: accounts
           secret: {secretName: {{ include "mysql-group.accountsSecret" $ | quote }}, defaultMode: 0440}
         - name: sidecar-account

@@ -149,6 +149,12 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
     if let Some(HoldSummary { until, detail }) = termination::blocking_holds(group) {
         return Err(Refusal::Hold { until, detail });
     }
+    if let Some(key) = crate::encryption::pending_key(group, target) {
+        return reject(
+            Reason::KeyringRotation,
+            format!("site \"{target}\" is rotating to {key}; if the rollout was interrupted, run it again"),
+        );
+    }
     let status = status_of(group, target);
     if let Some(divergent) = status.and_then(|site| site.divergent_gtid.as_ref()) {
         return reject(

@@ -3,7 +3,8 @@
 use super::lexer::{Dialect, Token, Tokens};
 
 /// The clause that makes the statement need a file, a directory or a keyring of the server that first executed it, or another server.
-pub fn external_storage_clause(statement: &[u8]) -> Option<&'static str> {
+/// With `has_keyring`, encryption does not count, since any key will do.
+pub fn external_storage_clause(statement: &[u8], has_keyring: bool) -> Option<&'static str> {
     let mut tokens = Tokens::new(statement, Dialect::default()).filter(|token| !token.is("="));
     let (verb, object) = (tokens.next()?, tokens.next()?);
     if !verb.is_any(&["CREATE", "ALTER"]) || !object.is_any(&["TABLE", "TABLESPACE", "DATABASE", "SCHEMA", "INSTANCE"])
@@ -18,7 +19,7 @@ pub fn external_storage_clause(statement: &[u8]) -> Option<&'static str> {
         let is_name = earlier.is_any(&["TABLE", "."]) || depth > 0;
         if previous.is("IMPORT") && token.is_any(&["TABLESPACE", "PARTITION"]) && !is_name {
             return Some("IMPORT TABLESPACE");
-        } else if previous.is("ENCRYPTION") && value.eq_ignore_ascii_case(b"Y") && !is_name {
+        } else if previous.is("ENCRYPTION") && value.eq_ignore_ascii_case(b"Y") && !is_name && !has_keyring {
             return Some("ENCRYPTION='Y'");
         } else if previous.is("ENGINE")
             && (token.is("FEDERATED") || value.eq_ignore_ascii_case(b"FEDERATED"))
@@ -29,7 +30,7 @@ pub fn external_storage_clause(statement: &[u8]) -> Option<&'static str> {
             return Some("DATA DIRECTORY");
         } else if previous.is("DATAFILE") && (value.starts_with(b"/") || value.starts_with(b"../")) {
             return Some("ADD DATAFILE with a path");
-        } else if object.is("INSTANCE") && previous.is("ROTATE") {
+        } else if object.is("INSTANCE") && previous.is("ROTATE") && !has_keyring {
             return Some("ROTATE INNODB MASTER KEY");
         }
         (earlier, previous) = (previous, token);
@@ -40,6 +41,21 @@ pub fn external_storage_clause(statement: &[u8]) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A keyring excuses encryption, but no other clause of the same statement.
+    #[test]
+    fn a_keyring_allows_encryption() {
+        for (statement, clause) in [
+            ("ALTER INSTANCE ROTATE INNODB MASTER KEY", None),
+            ("CREATE TABLE t (id INT) ENCRYPTION='Y'", None),
+            (
+                "CREATE TABLE t (id INT) ENCRYPTION='Y' DATA DIRECTORY '/mnt'",
+                Some("DATA DIRECTORY"),
+            ),
+        ] {
+            assert_eq!(external_storage_clause(statement.as_bytes(), true), clause);
+        }
+    }
 
     /// The clauses are found in any spelling, but not in names, comments, literals and stored programs.
     #[test]
@@ -55,7 +71,10 @@ mod tests {
             "CREATE TABLESPACE s ADD DATAFILE '/mnt/s.ibd'",
             "ALTER INSTANCE ROTATE INNODB MASTER KEY",
         ] {
-            assert!(external_storage_clause(statement.as_bytes()).is_some(), "{statement}");
+            assert!(
+                external_storage_clause(statement.as_bytes(), false).is_some(),
+                "{statement}"
+            );
         }
         for statement in [
             "BEGIN",
@@ -67,7 +86,11 @@ mod tests {
             "CREATE DEFINER=`root`@`%` PROCEDURE p() ALTER TABLE t IMPORT TABLESPACE",
             "UPDATE t SET encryption = 'Y'",
         ] {
-            assert_eq!(external_storage_clause(statement.as_bytes()), None, "{statement}");
+            assert_eq!(
+                external_storage_clause(statement.as_bytes(), false),
+                None,
+                "{statement}"
+            );
         }
     }
 }

@@ -18,7 +18,7 @@ pub use print::{PrintError, Printer};
 pub use search::{Match, Subject, search};
 pub use stream::{Received, TransactionEvent, TransactionStream};
 pub use summary::{Summary, is_about_accounts};
-pub use tail::{Cut, Tail, TailError, final_transaction, was_left_open};
+pub use tail::{Cut, LogFiles, Tail, TailError};
 pub use transactions::{TransactionHeader, copy_transactions};
 
 /// The client library panics on some malformed events.

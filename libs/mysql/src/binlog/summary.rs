@@ -38,6 +38,7 @@ pub(super) const ROW_CHANGES: [(&str, &[EventType]); 3] = [
 pub struct Summary {
     statement: Option<String>,
     unreplayable_clause: Option<&'static str>,
+    unreplayable_with_keyring: Option<&'static str>,
     changes: BTreeSet<&'static str>,
     tables: BTreeSet<String>,
     uncompressed_bytes: u64,
@@ -50,8 +51,12 @@ impl Summary {
     }
 
     /// The clause that a server cannot execute with only the earlier data and the binary log.
-    pub const fn unreplayable_clause(&self) -> Option<&'static str> {
-        self.unreplayable_clause
+    pub const fn unreplayable_clause(&self, has_keyring: bool) -> Option<&'static str> {
+        if has_keyring {
+            self.unreplayable_with_keyring
+        } else {
+            self.unreplayable_clause
+        }
     }
 
     /// The size of the transaction's changes before any compression.
@@ -64,9 +69,9 @@ impl Summary {
         self.uncompressed_bytes += u64::from(event.header().event_size());
         if is_one_of(event, &[EventType::QUERY_EVENT]) && self.statement.is_none() {
             let query = event.read_event::<QueryEvent<'_>>().ok();
-            self.unreplayable_clause = query
-                .as_ref()
-                .and_then(|query| external_storage_clause(query.query_raw()));
+            let find_clause = |has_keyring| external_storage_clause(query.as_ref()?.query_raw(), has_keyring);
+            self.unreplayable_clause = find_clause(false);
+            self.unreplayable_with_keyring = self.unreplayable_clause.and_then(|_| find_clause(true));
             self.statement = query.and_then(|query| describe_statement(&query.schema(), &query.query()));
         } else if is_one_of(event, &[EventType::TABLE_MAP_EVENT]) && self.tables.len() < MAX_TABLES {
             let table = event.read_event::<TableMapEvent<'_>>();

@@ -5,7 +5,6 @@
 //! After a power loss, the part of the last log that was not synced can be missing, or have zeros in any of its blocks. That log
 //! therefore ends at its first invalid event, as it does for the server's crash recovery.
 
-use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -19,9 +18,9 @@ use uuid::Uuid;
 
 use super::contain_library_panic;
 use super::transactions::has_checksums;
+use crate::keyring::{LogFile, MasterKey};
 
 const MAGIC: [u8; 4] = *b"\xfebin";
-const ENCRYPTED_MAGIC: [u8; 4] = *b"\xfdbin";
 const HEADER_BYTES: u32 = 19;
 const CHECKSUM_BYTES: u32 = 4;
 /// A format description or a GTID event is a fraction of this.
@@ -62,6 +61,9 @@ pub struct Tail {
     pub shutdown: Option<Timestamp>,
     /// Absent unless crash recovery could roll all of them back.
     pub cut: Option<Cut>,
+    /// The key of the newest encrypted log among them, which a copy should have too.
+    pub key: Option<MasterKey>,
+    keyring: Option<PathBuf>,
     /// Each file's format description and its events of the tail, newest file first.
     parts: Vec<(PathBuf, [Range<u64>; 2])>,
 }
@@ -77,66 +79,82 @@ pub struct Cut {
     pub offset: u64,
 }
 
-/// Whether the last log of this index file was not closed. That means a crash, unless the server is running.
-///
-/// # Errors
-/// If the log cannot be read. A new server has no index, which is not an error.
-pub fn was_left_open(index: &Path) -> Result<bool, TailError> {
-    if !index.try_exists()? {
-        return Ok(false);
-    }
-    list_logs(index)?
-        .last()
-        .map_or(Ok(false), |last| Ok(Log::open(last)?.is_in_use))
+/// The files of a server's binary logs.
+#[derive(Clone, Debug)]
+pub struct LogFiles {
+    /// The index, with the logs next to it.
+    pub index: PathBuf,
+    /// The server's keyring, which encrypted logs need.
+    pub keyring: Option<PathBuf>,
 }
 
-/// The GTID of the last transaction in the logs of this index file, or an empty set if they have none. `None` if another may
-/// follow, because the server has neither ended its log nor exited.
-///
-/// # Errors
-/// If a log cannot be read.
-pub fn final_transaction(index: &Path, has_exited: bool) -> Result<Option<GtidSet>, TailError> {
-    let (mut gtid, mut is_final) = (GtidSet::new(), has_exited);
-    for path in list_logs(index)?.iter().rev() {
-        let (mut log, mut last) = (Log::open(path)?, None);
-        if log.is_in_use && !is_final {
-            return Ok(None);
+impl LogFiles {
+    /// Whether the last log was not closed. That means a crash, unless the server is running.
+    ///
+    /// # Errors
+    /// If the log cannot be read. A new server has no index, which is not an error.
+    pub fn was_left_open(&self) -> Result<bool, TailError> {
+        if !self.index.try_exists()? {
+            return Ok(false);
         }
-        while let Some(header) = log.next_event(false)? {
-            if header.kind == GTID || header.kind == TAGGED_GTID {
-                last = Some(log.read_gtid(header.kind)?);
-            }
-            // A rotation closes the file too.
-            is_final |= header.kind == STOP;
-        }
-        if let Some((uuid, tag, number)) = &last {
-            gtid.insert_interval(*uuid, tag.as_ref(), *number, *number)
-                .map_err(io::Error::other)?;
-        }
-        if last.is_some() || !is_final {
-            break;
-        }
+        list_logs(&self.index)?
+            .last()
+            .map_or(Ok(false), |last| Ok(Log::open(last, self)?.is_in_use))
     }
-    Ok(is_final.then_some(gtid))
+
+    /// The GTID of the last transaction in the logs, or an empty set if they have none. `None` if another may
+    /// follow, because the server has neither ended its log nor exited.
+    ///
+    /// # Errors
+    /// If a log cannot be read.
+    pub fn final_transaction(&self, has_exited: bool) -> Result<Option<GtidSet>, TailError> {
+        let (mut gtid, mut is_final) = (GtidSet::new(), has_exited);
+        for path in list_logs(&self.index)?.iter().rev() {
+            let (mut log, mut last) = (Log::open(path, self)?, None);
+            if log.is_in_use && !is_final {
+                return Ok(None);
+            }
+            while let Some(header) = log.next_event(false)? {
+                if header.kind == GTID || header.kind == TAGGED_GTID {
+                    last = Some(log.read_gtid(header.kind)?);
+                }
+                // A rotation closes the file too.
+                is_final |= header.kind == STOP;
+            }
+            if let Some((uuid, tag, number)) = &last {
+                gtid.insert_interval(*uuid, tag.as_ref(), *number, *number)
+                    .map_err(io::Error::other)?;
+            }
+            if last.is_some() || !is_final {
+                break;
+            }
+        }
+        Ok(is_final.then_some(gtid))
+    }
 }
 
 impl Tail {
-    /// Reads the logs of this index file, back to the one that has a transaction of `history`.
+    /// Reads the logs back to the one that has a transaction of `history`.
     ///
     /// # Errors
     /// If a log cannot be read, or the other transactions are not at the end.
-    pub fn find(index: &Path, history: &GtidSet) -> Result<Self, TailError> {
-        let mut tail = Self::default();
-        for (age, path) in list_logs(index)?.into_iter().rev().enumerate() {
-            let mut log = Log::open(&path)?;
+    pub fn find(logs: &LogFiles, history: &GtidSet) -> Result<Self, TailError> {
+        let mut tail = Self {
+            keyring: logs.keyring.clone(),
+            ..Self::default()
+        };
+        for (age, path) in list_logs(&logs.index)?.into_iter().rev().enumerate() {
+            let mut log = Log::open(&path, logs)?;
             let format = MAGIC.len() as u64..log.event.end;
             let found = tail.scan(&mut log, history)?;
             if let Some(offset) = found.start {
+                let file = log.reader.get_ref().get_ref();
+                tail.key = tail.key.or_else(|| file.key().cloned());
                 // A rotation waits for the commits of the previous file, so only the last one has prepared transactions.
                 tail.cut = (age == 0 && log.is_in_use && !found.is_irreversible).then(|| Cut {
                     name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-                    size: log.size,
-                    offset,
+                    size: file.offset() + log.size,
+                    offset: file.offset() + offset,
                 });
                 tail.parts.push((path, [format, offset..log.event.end]));
             }
@@ -160,17 +178,17 @@ impl Tail {
             .sum()
     }
 
-    /// Writes the tail as one binary log.
+    /// Writes the tail as one plain binary log.
     ///
     /// # Errors
     /// If a log has shrunk or cannot be read, or the output cannot be written.
     pub fn write_to(&self, output: &mut impl Write) -> io::Result<()> {
         output.write_all(&MAGIC)?;
         for (path, ranges) in self.parts.iter().rev() {
-            let mut file = File::open(path)?;
+            let mut file = LogFile::open(path, self.keyring.as_deref())?;
             for Range { start, end } in ranges {
                 file.seek(SeekFrom::Start(*start))?;
-                if io::copy(&mut (&file).take(end - start), output)? != end - start {
+                if io::copy(&mut (&mut file).take(end - start), output)? != end - start {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }
@@ -248,7 +266,7 @@ struct Header {
 
 struct Log {
     /// Limited to the rest of the current event.
-    reader: io::Take<BufReader<File>>,
+    reader: io::Take<BufReader<LogFile>>,
     size: u64,
     /// The position of the last complete event that was read.
     event: Range<u64>,
@@ -259,10 +277,10 @@ struct Log {
 
 impl Log {
     /// Opens the file and reads its format description.
-    fn open(path: &Path) -> Result<Self, TailError> {
-        let (file, start) = (File::open(path)?, MAGIC.len() as u64);
+    fn open(path: &Path, logs: &LogFiles) -> Result<Self, TailError> {
+        let (file, start) = (LogFile::open(path, logs.keyring.as_deref())?, MAGIC.len() as u64);
         let mut log = Self {
-            size: file.metadata()?.len(),
+            size: file.size()?,
             reader: BufReader::new(file).take(start),
             event: 0..start,
             is_in_use: false,
@@ -273,7 +291,6 @@ impl Log {
             MAGIC => log
                 .next_event(false)?
                 .filter(|header| header.kind == FORMAT_DESCRIPTION),
-            ENCRYPTED_MAGIC => return Err(TailError::Unsupported("is encrypted")),
             _ => None,
         };
         log.is_in_use = format.ok_or(TailError::Unsupported("has no valid header"))?.flags & IN_USE != 0;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_lab::ProcessName;
-use bloodraven_mysql::binlog::{Printer, Tail, TailError, copy_transactions, final_transaction};
+use bloodraven_mysql::binlog::{LogFiles, Printer, Tail, TailError, copy_transactions};
 use bloodraven_ports::DatabaseSession as _;
 use mysql_async::prelude::Queryable as _;
 
@@ -51,7 +51,7 @@ impl Sample {
         let index = directory.join("log.index");
         std::fs::write(&index, "/elsewhere/log.1\n").unwrap();
         std::fs::write(directory.join("log.1"), bytes).unwrap();
-        Tail::find(&index, &self.history)
+        Tail::find(&plain_logs(&index), &self.history)
     }
 
     fn events(&self) -> Vec<Range<usize>> {
@@ -188,9 +188,16 @@ async fn the_last_transaction_is_final_once_the_log_has_ended() {
     std::fs::copy(&index, &before_rotation).unwrap();
     writer.query_drop("FLUSH BINARY LOGS").await.unwrap();
     for index in [&before_rotation, &index] {
-        assert_eq!(final_transaction(index, false).unwrap(), None);
-        assert_eq!(final_transaction(index, true).unwrap(), last);
+        assert_eq!(plain_logs(index).final_transaction(false).unwrap(), None);
+        assert_eq!(plain_logs(index).final_transaction(true).unwrap(), last);
     }
     lab.stop(&ProcessName::mysql(SOURCE)).await.unwrap();
-    assert_eq!(final_transaction(&index, false).unwrap(), last);
+    assert_eq!(plain_logs(&index).final_transaction(false).unwrap(), last);
+}
+
+fn plain_logs(index: &std::path::Path) -> LogFiles {
+    LogFiles {
+        index: index.to_owned(),
+        keyring: None,
+    }
 }

@@ -67,6 +67,27 @@ fn list_logs(dir: &Path) -> impl Iterator<Item = PathBuf> {
     files.filter(|path| path.extension().is_some_and(|extension| extension == "log"))
 }
 
+/// The files below these directories that contain `text`. Files may disappear during the search.
+///
+/// # Errors
+/// If `grep` cannot run.
+pub fn find_files_with(text: &str, directories: &[&std::path::Path]) -> std::io::Result<Vec<String>> {
+    let mut grep = std::process::Command::new("grep");
+    grep.args([
+        "--recursive",
+        "--files-with-matches",
+        "--fixed-strings",
+        "--devices=skip",
+        "--",
+        text,
+    ]);
+    let output = grep.args(directories).env("LC_ALL", "C").output()?;
+    Ok(String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .map(str::to_owned)
+        .collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::find_leak;

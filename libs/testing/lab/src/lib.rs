@@ -73,7 +73,7 @@ pub use faults::{
 pub use files::{random_hex, write_private};
 pub use http::{get as http_get, get_within as http_get_within};
 pub use lab::Lab;
-pub use leaks::find_leak;
+pub use leaks::{find_files_with, find_leak};
 pub use manifests::{AccountName, apply as apply_manifests};
 pub use options::{CacheImplementation, DRAGONFLY_VARIABLE, LabOptions, SiteOptions, SiteRole};
 pub use process::{ProcessName, ProcessState};

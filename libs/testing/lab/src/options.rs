@@ -109,6 +109,8 @@ pub struct LabOptions {
     pub unprepared: bool,
     /// Loads `component_keyring_file` in every server. The keys are in [`crate::MysqlNode::keyring_file`].
     pub keyrings: bool,
+    /// A shell script that starts each server. Its arguments are the server's directory, its data directory, and its command.
+    pub mysqld_wrapper: Option<String>,
     /// Additional lines for the `[mysqld]` section of every server.
     pub mysqld_config: Vec<String>,
     /// Directories whose `*.yaml` manifests are applied in this order, CRDs first. Missing directories are skipped.
@@ -156,6 +158,7 @@ impl Default for LabOptions {
             guarded: false,
             unprepared: false,
             keyrings: false,
+            mysqld_wrapper: None,
             mysqld_config: Vec::new(),
             manifests: Vec::new(),
             namespace: "default".to_owned(),

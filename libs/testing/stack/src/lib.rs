@@ -32,6 +32,7 @@ mod backup;
 pub mod certificates;
 mod control;
 mod emergency;
+mod encryption;
 mod error;
 mod files;
 mod gate;

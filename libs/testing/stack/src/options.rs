@@ -40,6 +40,8 @@ pub struct StackOptions {
     pub programs: Vec<Component>,
     /// Whether each server has a sidecar. If so, the group has a write lease and every server has the guard.
     pub sidecars: bool,
+    /// Whether the servers' data is encrypted at rest.
+    pub encrypted: bool,
     /// The archiver's storage, if there is an archiver.
     pub storage: Option<Storage>,
     /// Per-component configuration overrides, passed as `--set key=value`.
@@ -225,6 +227,7 @@ impl StackOptions {
             clocks: false,
             programs: Component::ALL.to_vec(),
             sidecars: true,
+            encrypted: false,
             storage: None,
             settings: Vec::new(),
             api_faults: false,

@@ -276,6 +276,9 @@ impl Stack {
                     node.data_dir.display()
                 ));
             }
+            if options.encrypted {
+                arguments.extend(self.keyring_arguments(node));
+            }
             let settings = options.settings.iter().filter(|(of, _, _)| *of == Component::Sidecar);
             for (_, key, value) in settings {
                 arguments.extend(["--set".to_owned(), format!("{key}={value}")]);

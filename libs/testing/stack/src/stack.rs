@@ -103,7 +103,8 @@ impl Stack {
         for program in &options.programs {
             check_built(&program_dir.join(program.name()))?;
         }
-        let lab = options.lab.clone();
+        let mut lab = options.lab.clone();
+        lab.mysqld_wrapper = options.encrypted.then(|| crate::encryption::wrapper(&program_dir));
         let lab = lab
             .with_manifests(checkout.join("k8s/crds"))
             .with_manifests(checkout.join("k8s/rbac"))

@@ -194,6 +194,9 @@ pub struct ClusterTest {
     /// Measure the write outages of three planned failovers and three crashes instead.
     #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore"])]
     pub outages: bool,
+    /// Test the encryption of a running group, two key rotations, and a restore into a new group instead.
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "kubeconfig"])]
+    pub encryption: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,
@@ -471,6 +474,9 @@ pub struct Soak {
     /// Set `spec.replication.rejoin: Automatic`, start servers through `rewind.sh`, and also run `verify` and `retire`.
     #[arg(long)]
     pub rejoin: bool,
+    /// Encrypt the servers, and rotate to a new key whenever one starts.
+    #[arg(long, requires = "rejoin")]
+    pub encrypted: bool,
     /// Seconds to add to every timeout, for a busy machine.
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     pub slack: u32,

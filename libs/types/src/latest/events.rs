@@ -17,6 +17,8 @@ vocabulary!(
         BinaryLogsAtRisk,
         /// The primary has purged binary logs that an unreachable site needs. The message has the command for its reclone.
         NeededBinaryLogsPurged,
+        /// The Secret has lost a key that a site's data is encrypted with. The server keeps running, but a new pod cannot start.
+        EncryptionKeyMissing,
     }
 );
 
@@ -24,7 +26,7 @@ impl AddedEventReason {
     /// Whether the Event's type is `Warning` rather than `Normal`.
     pub const fn is_warning(self) -> bool {
         match self {
-            Self::BinaryLogsAtRisk | Self::NeededBinaryLogsPurged => true,
+            Self::BinaryLogsAtRisk | Self::NeededBinaryLogsPurged | Self::EncryptionKeyMissing => true,
         }
     }
 
@@ -33,6 +35,7 @@ impl AddedEventReason {
         match self {
             Self::BinaryLogsAtRisk => Some("k8s/runbook.md#mysqlbinarylogsatrisk"),
             Self::NeededBinaryLogsPurged => Some(Section::SiteNeedsReclone.link()),
+            Self::EncryptionKeyMissing => None,
         }
     }
 }

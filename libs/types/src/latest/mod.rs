@@ -6,6 +6,7 @@
 
 mod binary_logs;
 mod data_problems;
+mod encryption;
 mod events;
 mod sidecar;
 mod spec;
@@ -15,6 +16,7 @@ use std::ops::{Deref, DerefMut};
 
 pub use binary_logs::{BinaryLogReport, BinaryLogsSpec};
 pub use data_problems::{DataProblems, ServerProblems};
+pub use encryption::{KeyNumber, NeededKey};
 pub use events::{AddedEventReason, AnyEventReason};
 pub use sidecar::{SidecarReport, UnfencedShutdown};
 pub use spec::SpecAdditions;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::BinaryLogReport;
+use super::{BinaryLogReport, NeededKey};
 use crate::lease::SidecarStatus;
 
 /// A sidecar's status, with the fields that [`SidecarStatus`] does not have.
@@ -19,6 +19,9 @@ pub struct SidecarReport {
     /// Present until the server is writable or a replica again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfenced_shutdown: Option<UnfencedShutdown>,
+    /// Present if the server's keyring is built from a Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needed_key: Option<NeededKey>,
 }
 
 impl From<SidecarStatus> for SidecarReport {
@@ -27,6 +30,7 @@ impl From<SidecarStatus> for SidecarReport {
             status,
             binary_logs: None,
             unfenced_shutdown: None,
+            needed_key: None,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The fields of `status` that [`crate::GroupStatus`] does not have.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,9 @@ pub struct StatusAdditions {
     /// The acknowledgers that a planned failover last chose to attach to its target before the fence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spare_ackers: Option<SpareAckers>,
+    /// The encryption key that each site needs, if its keyring is built from a Secret. An unreachable site keeps its entry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub encryption: BTreeMap<String, super::NeededKey>,
 }
 
 /// The sites that planned failovers may have attached to their targets. If the runs promote nothing, they return to the

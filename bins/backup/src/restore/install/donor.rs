@@ -291,7 +291,7 @@ async fn prepare(task: &Task, scratch: &mut Scratch, marker: &GtidSet, needs_gua
             listed(converted)
         ));
     }
-    check::refuse_unsupported(session).await?;
+    check::refuse_unsupported(&task.clients.config.backup, session).await?;
     // The backup may have the guard of another release.
     session
         .query(&format!("DROP EVENT IF EXISTS {GUARD_SCHEMA}.{GUARD_EVENT}"))

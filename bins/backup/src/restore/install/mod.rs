@@ -80,6 +80,9 @@ impl Backup<Task> for PlannedBackup<'_> {
 
     /// With another `lower_case_table_names`, the clone would succeed and the server would not start.
     async fn check_settings(&self, site: &Site<'_>) -> Result<()> {
+        if self.task.clients.config.backup.keyring_dir.is_some() {
+            site::require_keyring(site).await.map_err(failure)?;
+        }
         for (name, found) in site::read_variables(site, &FILE_SETTINGS).await.map_err(failure)? {
             if let Some(wanted) = self
                 .planned

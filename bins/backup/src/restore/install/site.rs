@@ -32,3 +32,13 @@ pub(super) async fn read_variables(site: &Site<'_>, names: &[&'static str]) -> R
         .context("the server does not respond")??;
     names.iter().map(|name| Ok((*name, row.get(name)?))).collect()
 }
+
+/// A clone of encrypted data would fail after it has dropped the site's own. A server that encrypts its redo log has a working key.
+pub(super) async fn require_keyring(site: &Site<'_>) -> Result<()> {
+    let found = read_variables(site, &["innodb_redo_log_encrypt"]).await?;
+    ensure!(
+        found.iter().all(|(_, value)| value == "1"),
+        "the restored data is encrypted, but the server has innodb_redo_log_encrypt=OFF; complete the rollout, or enable that setting"
+    );
+    Ok(())
+}

@@ -121,7 +121,7 @@ impl Group<'_> {
     }
 
     /// Returns whether the rollout completed.
-    fn roll_out_until_new_step(self, steps: &mut BTreeSet<String>) -> anyhow::Result<bool> {
+    pub(super) fn roll_out_until_new_step(self, steps: &mut BTreeSet<String>) -> anyhow::Result<bool> {
         let mut command = self.0.plugin(&["rollout", GROUP, "--timeout=5m"]);
         let mut rollout = command.stdout(Stdio::piped()).spawn().context("starting the rollout")?;
         let output = rollout.stdout.take().context("reading the rollout's output")?;

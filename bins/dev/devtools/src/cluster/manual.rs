@@ -110,7 +110,7 @@ impl<'a> Manual<'a> {
         )
     }
 
-    fn read(&self, Section(page, heading): Section, language: &str) -> anyhow::Result<Vec<String>> {
+    pub(super) fn read(&self, Section(page, heading): Section, language: &str) -> anyhow::Result<Vec<String>> {
         let text = files::read_text(&self.directory.join("k8s/docs").join(page))?;
         let blocks = code_blocks(&text, heading, language);
         ensure!(!blocks.is_empty(), "{page} has no {language} block under {heading:?}");

@@ -4,6 +4,7 @@
 
 mod backup;
 mod caches;
+mod encryption;
 mod manual;
 mod objects;
 mod pods;

@@ -56,6 +56,7 @@ fn the_values_of_the_guides_render() {
     for page in [
         "cache.md",
         "durability.md",
+        "encryption.md",
         "maintenance.md",
         "proxy.md",
         "rejoin.md",

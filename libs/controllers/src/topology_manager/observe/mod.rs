@@ -4,6 +4,7 @@ pub(super) mod account_check;
 mod data_problems;
 pub mod failover_slots;
 mod findings;
+mod keys;
 mod lease_watch;
 pub(super) mod log_monitor;
 pub mod loss_detector;

@@ -13,6 +13,7 @@ use bloodraven_types::{EventReason, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::keys;
 use super::log_monitor::LogMonitor;
 use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
@@ -118,6 +119,11 @@ impl SidecarState {
             None
         };
         logs.record_poll(group, name, answer.as_ref().and_then(|answer| answer.as_ref().ok()));
+        if let Some(Ok(report)) = &answer
+            && let Err(error) = Box::pin(keys::record(&ctx.store, group, name, report.needed_key.as_ref())).await
+        {
+            tracing::debug!(group = %group.key, %error, "could not record a site's key; the next poll tries again");
+        }
         let (problem, end) = if let Some(answer) = answer.filter(|_| group.spec.write_lease.enabled) {
             match answer {
                 Ok(SidecarReport {

@@ -52,6 +52,10 @@ pub(crate) fn plan(
     }
     let tree = ExtractedTree::of(Part::Mysql)?;
     let mut command = tree.command("usr/sbin/mysqld")?;
+    if let Some(script) = &options.mysqld_wrapper {
+        command = ["/bin/sh", "-ec", script, "wrapper"].map(str::to_owned).into();
+        command.extend([&dir, &node.data_dir, &script_path(lab_dir)].map(|path| path.display().to_string()));
+    }
     command.push(format!("--defaults-file={}", node.config_file.display()));
     files::create_private_dir(&dir).map_err(|source| LabError::io("create", &dir, source))?;
     if options.keyrings {
@@ -109,15 +113,15 @@ fn load_keyring(tree: &ExtractedTree, node: &MysqlNode, command: &mut Vec<String
 pub(crate) fn write_script(lab_dir: &Path) -> Result<(), LabError> {
     let tree = ExtractedTree::of(Part::Mysql)?;
     let quote = |word: &str| format!(" '{}'", word.replace('\'', r"'\''"));
-    let command: String = tree
-        .command("usr/sbin/mysqld")?
-        .iter()
-        .map(|word| quote(word))
-        .collect();
-    let folders = mysql_folders(&tree);
-    let options = folders.lines().skip(1).chain(["bind_address=127.0.0.1"]);
+    let mut words = Vec::from_iter(tree.command("usr/sbin/mysqld")?.iter().map(|word| quote(word)));
+    // As the program itself does, the script looks for a manifest beside the path by which it was started.
+    if let [_loader, _flag, name, ..] = words.as_mut_slice() {
+        r#" "$0""#.clone_into(name);
+    }
+    let (command, folders) = (words.concat(), mysql_folders(&tree));
+    let options = folders.lines().skip(1);
     let options: String = options.map(|line| quote(&format!("--{line}"))).collect();
-    let text = format!("#!/bin/sh\nexec{command} \"$@\"{options}\n");
+    let text = format!("#!/bin/bash\nexec -a \"$0\"{command} \"$1\"{options} \"${{@:2}}\" --bind_address=127.0.0.1\n");
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&text);
     let script = files::cache_dir().join(format!("mysqld-{hash:016x}"));
     if !script.is_file() {

@@ -112,6 +112,9 @@ impl Stack {
         if let Some(server) = &archive.server {
             settings.push(("endpoint", json!(format!("http://{}", server.address))));
         }
+        if self.is_encrypted() {
+            settings.push(("keyring-dir", json!(self.dir.join("scratch-keyrings"))));
+        }
         if !has_sidecars {
             settings.push(("site-volume-bytes", json!(1_u64 << 40)));
         }

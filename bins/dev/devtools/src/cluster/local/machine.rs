@@ -30,6 +30,17 @@ impl Machine {
         self.0.id.name()
     }
 
+    /// The files that contain `text`, on the PersistentVolumes and the pods' other volumes.
+    pub(crate) fn search_volumes(&self, text: &str) -> anyhow::Result<Vec<String>> {
+        let pid = self.init_pid()?;
+        let [volumes, pods] =
+            [super::configuration::VOLUMES, "/var/lib/kubelet/pods"].map(|path| format!("/proc/{pid}/root{path}"));
+        Ok(bloodraven_lab::find_files_with(
+            text,
+            &[volumes.as_ref(), pods.as_ref()],
+        )?)
+    }
+
     /// Returns the PID of the parent process, if it is running.
     pub(super) fn pid(&self) -> Option<i32> {
         let pid = fs::read_to_string(self.0.dir.join("pid")).ok()?.trim().parse().ok()?;

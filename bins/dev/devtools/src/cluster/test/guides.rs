@@ -76,7 +76,7 @@ impl Steps<'_> {
     }
 
     /// Also checks that the SQL of a Secret waits for a new group's first primary.
-    fn follow_quick_start(&self, manual: &Manual<'_>) -> anyhow::Result<String> {
+    pub(super) fn follow_quick_start(&self, manual: &Manual<'_>) -> anyhow::Result<String> {
         manual.set_controller_values(&self.images.controller_values());
         manual.set_group_values(&self.images.group_values(self.images.older_mysql.as_ref()));
         manual.set_group_values(&[NO_COOLDOWN]);
@@ -109,7 +109,7 @@ impl Steps<'_> {
     }
 
     /// Returns `None` on a cluster without the S3 server.
-    fn enable_backups(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<Option<Bucket>> {
+    pub(super) fn enable_backups(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<Option<Bucket>> {
         let (Some(s3), Some(bloodraven)) = (&self.images.s3, &self.images.bloodraven) else {
             println!("skipped: backups and the expansion of volumes need the local cluster");
             return Ok(None);

@@ -10,7 +10,7 @@ use crate::cluster::maintenance::{GROUP, Group};
 use crate::cluster::secrets;
 use crate::cluster::writer::Writer;
 
-const ENABLED: &str = "backup.enabled=true";
+pub(super) const ENABLED: &str = "backup.enabled=true";
 /// The test starts the CronJobs itself, and the pods must fit on a node with two cores.
 pub(super) const TEST_VALUES: &str = "backup.schedule=@yearly,backup.verificationSchedule=@yearly,\
     backup.resources.requests.cpu=20m,backup.jobs.resources.requests.cpu=50m";
@@ -194,7 +194,7 @@ impl Group<'_> {
     }
 
     /// Restores an empty group, and checks the result of `query` on every site.
-    fn restore(self, query: &str, expected: &str) -> anyhow::Result<String> {
+    pub(super) fn restore(self, query: &str, expected: &str) -> anyhow::Result<String> {
         let tables = self.query_as_root(&self.primary()?, "SHOW TABLES FROM app")?;
         ensure!(tables.is_empty(), "the new group already has tables: {tables}");
         // The archiver reports that the archive is another group's.

@@ -132,6 +132,10 @@ pub(super) const MEANINGS: &[(&str, &str)] = &[
         "The sidecar has delayed its exit for as long as it may.",
     ),
     (
+        "cannot check the server's encryption key",
+        "The data directory or the Secret is unreadable, so `status.encryption` may be outdated.",
+    ),
+    (
         "saved unacknowledged transactions",
         "`detail` has the GTID set of a former primary's tail, and the file.",
     ),

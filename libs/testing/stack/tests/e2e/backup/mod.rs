@@ -7,6 +7,7 @@ mod buckets;
 mod checks;
 mod copy;
 mod damage;
+mod encrypted;
 mod in_place;
 mod kills;
 mod refusals;

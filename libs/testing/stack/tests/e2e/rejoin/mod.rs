@@ -2,6 +2,7 @@
 
 mod accounts;
 mod clones;
+mod encrypted;
 mod errant;
 mod origins;
 mod power;

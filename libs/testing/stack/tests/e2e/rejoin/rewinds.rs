@@ -185,7 +185,7 @@ async fn a_myisam_write_is_not_cut() -> TestResult {
     wait_for_site(&stack, IAD, "diverged", |site| site.divergent_gtid.is_some()).await
 }
 
-/// An encrypted tail can be neither cut nor saved, so the site stays diverged. `errant` still prints it.
+/// Without `sidecar.keyring-file`, an encrypted tail can be neither cut nor saved, so the site stays diverged. `errant` still prints it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_encrypted_tail_is_left_alone() -> TestResult {
     let mut options = automatic("rewind-encrypted");

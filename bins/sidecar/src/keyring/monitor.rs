@@ -1,0 +1,54 @@
+//! Follows which key the server's volume needs, and whether the Secret still has it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bloodraven_service::{BoxError, Context};
+use bloodraven_types::latest::NeededKey;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::history::KeyHistory;
+use super::read_secret;
+use crate::config::SidecarConfig;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts the task, if the server has a Secret. Returns its latest report.
+pub(crate) fn start(context: &Context<SidecarConfig>) -> watch::Receiver<Option<NeededKey>> {
+    let (own, cancel) = (&context.config.sidecar, context.cancel.clone());
+    let Some((index, secret_dir)) = own.binlog_index.clone().zip(own.key_secret_dir.clone()) else {
+        return watch::channel(None).1;
+    };
+    let check = move || check(&index.with_file_name(""), &secret_dir);
+    // A first report without a key would mean that the server is not encrypted.
+    let (report, latest) = watch::channel(check().ok());
+    context.tasks.spawn_loop("needed-key", async move {
+        let mut had_error = false;
+        while cancel.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
+            let result = spawn_blocking(check.clone()).await?;
+            match (std::mem::replace(&mut had_error, result.is_err()), result) {
+                (_, Ok(needed)) => drop(report.send_replace(Some(needed))),
+                (false, Err(error)) => {
+                    tracing::warn!(error = format!("{error:#}"), "cannot check the server's encryption key")
+                }
+                (true, Err(_)) => {}
+            }
+        }
+        Ok::<(), BoxError>(())
+    });
+    latest
+}
+
+fn check(data_dir: &Path, secret_dir: &Path) -> anyhow::Result<NeededKey> {
+    let mut needed = KeyHistory::read(data_dir)?
+        .context("the data directory records no key")?
+        .current;
+    needed.problem = read_secret(secret_dir)?
+        .find(&needed)
+        .err()
+        .map(|missing| missing.to_string());
+    Ok(needed)
+}

@@ -1,0 +1,34 @@
+//! Keeps the encryption keys that the sidecars report in the status.
+
+use bloodraven_failover::encryption::record_keys;
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_ports::{GroupStore, StoreError};
+use bloodraven_types::SiteName;
+use bloodraven_types::latest::{AddedEventReason, Group, NeededKey};
+
+/// Sends no request unless the report differs from `known`.
+pub(super) async fn record(
+    store: &impl GroupStore,
+    known: &Group,
+    site: &SiteName,
+    report: Option<&NeededKey>,
+) -> Result<(), StoreError> {
+    if record_keys(known, site, report).is_none() {
+        return Ok(());
+    }
+    let mut group = store.get(&known.key).await?;
+    // A write would conflict with those of a failover.
+    let may_write = group.uid == known.uid && matches!(claim::holder(&group), Claim::Free | Claim::Held { .. });
+    let Some(sites) = record_keys(&group, site, report).filter(|_| may_write) else {
+        return Ok(());
+    };
+    group.added_status.encryption = sites;
+    store.write_status(&group, &group.status).await?;
+    if let Some(problem) = report.and_then(|needed| needed.problem.as_ref()) {
+        let message = format!("a new pod of \"{site}\" could not start: {problem}");
+        store
+            .emit_event(&group, AddedEventReason::EncryptionKeyMissing, &message)
+            .await;
+    }
+    Ok(())
+}

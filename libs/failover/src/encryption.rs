@@ -1,0 +1,40 @@
+//! The sites' encryption keys in the status, and the site whose keys are being rotated.
+//!
+//! A rotation is a restart. It holds no claim while that lasts, so that emergency failovers and repairs go on.
+
+use std::collections::BTreeMap;
+
+use bloodraven_types::annotation::ROTATING_KEYRING;
+use bloodraven_types::latest::{Group, KeyNumber, NeededKey};
+use bloodraven_types::{SiteName, SiteState};
+
+use crate::fitness;
+
+/// The value of [`ROTATING_KEYRING`].
+pub fn rotation_mark(site: &SiteName, key: KeyNumber) -> String {
+    format!("{site}:key={key}")
+}
+
+/// The key that the site is rotating to. A server accepts connections only after its rotation.
+pub fn pending_key(group: &Group, site: &SiteName) -> Option<KeyNumber> {
+    let mark = group.annotation(ROTATING_KEYRING)?;
+    let key = KeyNumber::from_name(mark.strip_prefix(site.as_str())?.strip_prefix(":key=")?)?;
+    let is_back = fitness::status_of(group, site).is_some_and(|status| status.state == SiteState::ReadOnly);
+    (current_key(group, site) < Some(key) || !is_back).then_some(key)
+}
+
+/// The key that the site last reported to encrypt with.
+pub fn current_key(group: &Group, site: &SiteName) -> Option<KeyNumber> {
+    Some(group.added_status.encryption.get(site.as_str())?.key)
+}
+
+/// `status.encryption` after a sidecar's report, if that changes it.
+pub fn record_keys(group: &Group, site: &SiteName, report: Option<&NeededKey>) -> Option<BTreeMap<String, NeededKey>> {
+    let mut sites = group.added_status.encryption.clone();
+    match report {
+        Some(needed) => sites.insert(site.to_string(), needed.clone()),
+        None => sites.remove(site.as_str()),
+    };
+    sites.retain(|name, _| group.site(&SiteName::new(name)).is_some());
+    (sites != group.added_status.encryption).then_some(sites)
+}
