@@ -21,6 +21,9 @@ pub const TERMINATING_PRIMARY: &str = "bloodraven.shipstream.io/terminating-prim
 /// Set by `rollout` when it restarts a site to rotate its keys: `<site>:key=key-<number>`. A planned failover to that site is
 /// refused until it is a replica with that key.
 pub const ROTATING_KEYRING: &str = "bloodraven.shipstream.io/rotating-keyring";
+/// Set by `rollout` before it restarts the cache at the primary's site: `<site>:until=<time>`. Until then, another candidate's
+/// cache is the master.
+pub const VACATE_CACHE: &str = "bloodraven.shipstream.io/vacate-cache";
 /// Cancels a planned failover that is waiting in admission: `<runID>`. Removing the request annotation, while it is
 /// still present, has the same effect. This annotation is removed when the run ends.
 pub const CANCEL: &str = "bloodraven.shipstream.io/cancel-planned-failover";

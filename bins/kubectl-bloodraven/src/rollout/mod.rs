@@ -13,14 +13,15 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
+use bloodraven_failover::cache_topology::vacate_request;
 use bloodraven_failover::encryption::rotation_mark;
 use bloodraven_failover::ownership::claimant::Claimant;
-use bloodraven_types::annotation::ROTATING_KEYRING;
+use bloodraven_types::annotation::{ROTATING_KEYRING, VACATE_CACHE};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{ConfigDuration, SiteName, SiteState};
 
 use self::members::{Member, Workload};
-use self::plan::{Step, is_left_out, next_step};
+use self::plan::{Step, VACATE_PERIOD, is_left_out, next_step};
 use crate::api::{Server, WriteOutcome};
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
@@ -91,13 +92,25 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
             .is_some_and(|earlier| earlier.is_confirmed_by(&snapshot));
         let wait_reason = match &snapshot.step {
             Step::Wait(reason) => Some(reason.clone()),
-            Step::Restart(_) | Step::FailOver { .. } | Step::Refuse(_) | Step::Done if !is_confirmed => {
+            Step::Restart(_) | Step::FailOver { .. } | Step::MoveCache(_) | Step::Refuse(_) | Step::Done
+                if !is_confirmed =>
+            {
                 Some("the topology manager has not reported new probes of all sites".to_owned())
             }
             Step::FailOver { .. } | Step::Done if snapshot.has_rotation_mark => {
                 // After a conflict, the next pass tries again.
                 server.annotate(&snapshot.group, ROTATING_KEYRING, None).await?;
                 Some("ending the site's key rotation".to_owned())
+            }
+            Step::Done if snapshot.group.annotation(VACATE_CACHE).is_some() => {
+                server.annotate(&snapshot.group, VACATE_CACHE, None).await?;
+                Some("letting the cache master return to the primary's site".to_owned())
+            }
+            // A request is no progress, or its renewals would keep the step from timing out.
+            Step::MoveCache(site) => {
+                let request = vacate_request(site, clock::now().after(VACATE_PERIOD));
+                server.annotate(&snapshot.group, VACATE_CACHE, Some(&request)).await?;
+                Some(snapshot.step.to_string())
             }
             Step::Restart(member) => restart(server, &options.group, member).await?,
             Step::FailOver { source, target } => {

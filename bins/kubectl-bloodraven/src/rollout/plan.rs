@@ -1,7 +1,9 @@
 //! Derives a rollout's next step from the group and its pods alone, so that an interrupted rollout needs no record.
 
 use std::fmt;
+use std::time::Duration;
 
+use bloodraven_failover::cache_topology::is_vacated;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::planned::{self, Refusal};
 use bloodraven_failover::repair::reclone;
@@ -9,12 +11,16 @@ use bloodraven_failover::status::availability::{is_caught_up, ranked_candidates,
 use bloodraven_failover::view::primary;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::cache::CachePhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
 
 use super::members::{Member, SETTINGS_REJECTION, Workload};
 use crate::request::no_candidate_message;
+
+/// How long the cache master stays away after a rollout is killed. The request is renewed when half of that is left.
+pub(super) const VACATE_PERIOD: Duration = Duration::from_secs(120);
 
 /// The next step of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +31,8 @@ pub(super) enum Step {
     Restart(Member),
     /// Move the primary, and with it the cache master.
     FailOver { source: SiteName, target: SiteName },
+    /// Ask for the cache master alone to leave this site.
+    MoveCache(SiteName),
     /// The rollout cannot continue until an administrator acts.
     Refuse(String),
     /// Every pod is up to date and healthy, except those of paused sites.
@@ -42,6 +50,7 @@ impl fmt::Display for Step {
             ) => write!(f, "restarting {member} to rotate to {key}"),
             Self::Restart(member) => write!(f, "restarting {member}"),
             Self::FailOver { source, target } => write!(f, "failing over from {source} to {target}"),
+            Self::MoveCache(site) => write!(f, "moving the cache master away from {site}"),
             Self::Refuse(reason) => write!(f, "refused: {reason}"),
             Self::Done => f.write_str("the rollout is complete"),
         }
@@ -61,10 +70,12 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
         let role = group.site(&member.site).map(|site| site.role);
         (member.workload, role == Some(SiteRole::PrimaryCandidate))
     });
+    // During a promotion, any cache may be the master.
     let cache_master = group
         .status
         .dragonfly
         .as_ref()
+        .filter(|cache| cache.phase != CachePhase::Promoting)
         .and_then(|cache| cache.active_site.as_ref());
     // A pod can run both workloads, so it is judged by its name.
     let accepts_writes = |member: &Member| {
@@ -112,7 +123,8 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
     }
     match outdated().next() {
         None => Step::Done,
-        Some(member) if member.site == *primary => fail_over(group, primary, now),
+        Some(member) if member.workload == Workload::Mysql && member.site == *primary => fail_over(group, primary, now),
+        Some(member) if member.site == *primary => move_cache(group, primary, now),
         Some(member) => Step::Wait(format!("the cache master in {member} has not followed the primary yet")),
     }
 }
@@ -221,4 +233,11 @@ fn fail_over(group: &Group, primary: &SiteName, now: Timestamp) -> Step {
         Err(Refusal::Hold { detail, .. } | Refusal::Wait { detail, .. }) => Step::Wait(detail),
         Err(Refusal::Reject { detail, .. }) => Step::Refuse(detail),
     }
+}
+
+fn move_cache(group: &Group, site: &SiteName, now: Timestamp) -> Step {
+    if !is_vacated(group, site, now.after(VACATE_PERIOD / 2)) {
+        return Step::MoveCache(site.clone());
+    }
+    Step::Wait(format!("no other candidate's cache has taken over from {site} yet"))
 }

@@ -4,8 +4,9 @@ mod keys;
 
 use std::time::Duration;
 
-use bloodraven_types::annotation::{PAUSED_SITES, PLANNED_FAILOVER};
-use bloodraven_types::cache::{CacheSiteStatus, DragonflyStatus};
+use bloodraven_failover::cache_topology::vacate_request;
+use bloodraven_types::annotation::{PAUSED_SITES, PLANNED_FAILOVER, VACATE_CACHE};
+use bloodraven_types::cache::{CachePhase, CacheSiteStatus, DragonflyStatus};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{FailoverRecord, SiteStatus};
 use bloodraven_types::hold::StandingHold;
@@ -16,7 +17,7 @@ use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
 use super::members::{Member, SETTINGS_REJECTION, Workload, find};
-use super::plan::{Step, next_step};
+use super::plan::{Step, VACATE_PERIOD, next_step};
 use crate::fixture::{Fixture, now};
 
 const SITES: [&str; 3] = ["iad", "pdx", "ord"];
@@ -298,6 +299,24 @@ fn the_cache_master_is_not_restarted() {
     let mut cluster = Cluster::outdated(|pod| pod == "cache-pdx");
     cluster.assert_restarts("cache-pdx");
     cluster.caches().active_site = Some(SiteName::new("pdx"));
+    cluster.assert_waits();
+}
+
+/// A change to the caches alone moves only their master, whose old pod is not restarted during a takeover.
+#[test]
+fn a_change_to_the_caches_leaves_the_primary() {
+    let (mut cluster, iad) = (Cluster::outdated(|pod| pod == "cache-iad"), SiteName::new("iad"));
+    for left in [VACATE_PERIOD / 4, VACATE_PERIOD] {
+        assert_eq!(cluster.step(), Step::MoveCache(iad.clone()));
+        cluster
+            .group
+            .annotations
+            .insert(VACATE_CACHE.to_owned(), vacate_request(&iad, now().after(left)));
+    }
+    cluster.assert_waits();
+    cluster.caches().active_site = Some(SiteName::new("pdx"));
+    cluster.assert_restarts("cache-iad");
+    cluster.caches().phase = CachePhase::Promoting;
     cluster.assert_waits();
 }
 

@@ -10,7 +10,7 @@ use super::holdings::{self, best_successor};
 use super::leader::MasterState;
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheProbe, CachePromotionCause, CacheTopology, is_ready_replica};
 use super::roles::is_replica_of;
-use super::takeover::plan_move_to_primary_site;
+use super::takeover::plan_takeover;
 use super::view::View;
 use super::warnings::{self, is_attachable};
 
@@ -28,7 +28,7 @@ pub(super) fn decide_action(topology: &mut CacheTopology, view: &View<'_>, leade
                 .retain(|(anomaly, _), _| *anomaly != Anomaly::MasterUnavailable);
             topology.rearm_event(EventReason::DragonflyPromotionDeferred, site);
             plan.status.message.clear();
-            plan.action = plan_move_to_primary_site(topology, view, site, plan);
+            plan.action = plan_takeover(topology, view, site, plan);
             if plan.action.is_some() {
                 plan.status.phase = CachePhase::Promoting;
             } else {

@@ -33,6 +33,7 @@ pub use pairing::{Pairing, evaluate_pairing};
 pub use plan::{CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology};
 pub use roles::is_attached;
 pub use staleness::{record_candidate, record_master};
+pub use takeover::{is_vacated, vacate_request};
 
 pub(crate) use takeover::timeout_seconds;
 use view::View;

@@ -1,9 +1,11 @@
 //! Moves a running cache master to the primary's site, after an emergency failover or a planned failover that did not
-//! move it (PF-TOP-08).
+//! move it (PF-TOP-08), and away from a site whose cache is about to be restarted.
 
 use std::time::Duration;
 
+use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::CacheRole;
+use bloodraven_types::latest::Group;
 use bloodraven_types::{ConfigDuration, SiteName, StepState, Timestamp};
 
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheTopology, is_ready_replica};
@@ -24,9 +26,24 @@ pub(crate) fn timeout_seconds(wanted: Duration, max_sync_wait: ConfigDuration) -
     timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)
 }
 
+/// The value of [`VACATE_CACHE`].
+pub fn vacate_request(site: &SiteName, until: Timestamp) -> String {
+    format!("{site}:until={}", until.whole_seconds())
+}
+
+/// Whether the master is kept away from the site at this time. The request expires, because its writer may have been killed.
+pub fn is_vacated(group: &Group, site: &SiteName, time: Timestamp) -> bool {
+    let until = group
+        .annotation(VACATE_CACHE)
+        .and_then(|request| request.strip_prefix(site.as_str())?.strip_prefix(":until="));
+    until
+        .and_then(|until| until.parse().ok())
+        .is_some_and(|until: Timestamp| time < until)
+}
+
 /// Plans a takeover by the cache at the primary's site, once that cache has been ready for `failureThreshold` polls. A donor has
-/// no clients to interrupt, so any candidate takes over from it as soon as possible.
-pub(super) fn plan_move_to_primary_site(
+/// no clients to interrupt, so any candidate takes over from it as soon as possible. Any candidate also relieves a vacated site.
+pub(super) fn plan_takeover(
     topology: &mut CacheTopology,
     view: &View<'_>,
     master: &SiteName,
@@ -35,8 +52,10 @@ pub(super) fn plan_move_to_primary_site(
     let group = view.group;
     let (leading, is_donor) = (view.report(master)?, view.is_donor(master));
     let is_primary = |site: &SiteName| primary::observed(group) == Some(site);
+    let must_leave = is_donor || is_vacated(group, master, view.now);
     let ready = view.responding_caches().filter(|(site, seen)| {
-        (is_primary(site) || (is_donor && view.is_promotable(site)))
+        (is_primary(site) || (must_leave && view.is_promotable(site)))
+            && (is_donor || !is_vacated(group, site, view.now))
             && is_ready_replica(seen)
             && seen.replication_id == leading.replication_id
     });
@@ -46,7 +65,7 @@ pub(super) fn plan_move_to_primary_site(
     };
     let failed = unconfirmed_attempt_time(view, target);
     let retry = failed.map(|at| {
-        if is_donor {
+        if must_leave {
             at.after(MIN_RETRY_DELAY)
         } else {
             retry_time(view, at)
@@ -54,13 +73,15 @@ pub(super) fn plan_move_to_primary_site(
     });
     if let Some(retry) = retry.filter(|retry| view.now < *retry) {
         plan.status.message = format!(
-            "the master is at \"{master}\" but the MySQL primary is at \"{target}\"; the takeover failed and will be retried at {}",
+            "the master is at \"{master}\" but should be at \"{target}\"; the takeover failed and will be retried at {}",
             retry.whole_seconds()
         );
         return None;
     }
     plan.status.message = if is_donor {
         format!("moving the cache master from the donor \"{master}\" to \"{target}\"")
+    } else if must_leave {
+        format!("moving the cache master to \"{target}\", so that the cache at \"{master}\" can be restarted")
     } else {
         format!("moving the cache master to \"{target}\", the site of the MySQL primary")
     };
@@ -98,10 +119,13 @@ pub(super) fn unconfirmed_attempt_time(view: &View<'_>, target: &SiteName) -> Op
     (state != StepState::Succeeded).then_some(time)
 }
 
-/// Each failed attempt interrupts the cache's clients, so retries back off: the time since the failover doubles with
-/// each one.
+/// Each failed attempt interrupts the cache's clients, so retries back off: the time since the primary or the master last
+/// moved doubles with each one.
 fn retry_time(view: &View<'_>, attempt: Timestamp) -> Timestamp {
     let failover = view.group.status.last_failover.as_ref();
-    let elapsed = failover.map_or(Duration::ZERO, |record| attempt.since(record.time));
+    let moved = failover
+        .map(|record| record.time)
+        .max(view.recorded_status.last_promotion_time);
+    let elapsed = moved.map_or(Duration::ZERO, |moved| attempt.since(moved));
     attempt.after(elapsed.clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY))
 }

@@ -1,7 +1,8 @@
 //! Cache topology outside runs: choosing the master, attaching replicas, and protecting data.
 
 use bloodraven_failover::cache_topology::CacheProbe::{Gone, Loading, Refused};
-use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CachePromotionCause};
+use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CachePromotionCause, vacate_request};
+use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::{CachePhase, CachePromotion, CacheSiteRole};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::latest::Group;
@@ -187,6 +188,37 @@ fn the_cache_follows_the_primary() {
         });
         assert_eq!(caches.poll_times(probes).action, Some(take_over(5)));
     }
+}
+
+/// A vacated master hands over to a candidate that is in sync and to no other cache, and returns when the request expires.
+#[test]
+fn a_vacated_site_hands_over_for_a_while() {
+    let vacate = |mut caches: Caches| {
+        let request = vacate_request(&site(IAD), caches.now().after(std::time::Duration::from_secs(120)));
+        caches.group.annotations.insert(VACATE_CACHE.to_owned(), request);
+        caches
+    };
+    let find_target = |caches: &mut Caches, polls| {
+        (0..polls).find_map(|_| {
+            if let CacheAction::TakeOver { target, .. } = caches.poll().action? {
+                Some(target)
+            } else {
+                None
+            }
+        })
+    };
+    assert_eq!(
+        find_target(&mut vacate(Caches::settled().set_probe(PDX, Loading)), 20),
+        None
+    );
+    let mut caches = vacate(Caches::settled());
+    assert_eq!(find_target(&mut caches, 3), Some(site(PDX)));
+    let mut caches = caches
+        .set_probe(PDX, master(10, "two", 100))
+        .set_probe(IAD, replica(PDX, true, "two", 100))
+        .set_probe(FRA, replica(PDX, true, "two", 100));
+    assert_eq!(find_target(&mut caches, 20), None);
+    assert_eq!(find_target(&mut caches, 120), Some(site(IAD)));
 }
 
 /// A cache left behind by a planned failover follows the primary once the failed takeover can no longer be in progress.

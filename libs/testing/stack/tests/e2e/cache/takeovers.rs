@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{CacheImplementation, ProcessName, ProcessState};
 use bloodraven_stack::{Component, Stack};
+use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
 use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Sessions, TakeoverMethod};
@@ -28,8 +29,33 @@ fn count_takeover_commands(stack: &Stack, site: &str) -> TestResult<usize> {
 async fn valkey_keeps_every_session() -> TestResult {
     let stack = up("cache-valkey", CacheImplementation::Valkey, "Fail").await?;
     sessions_move_with_the_database(&stack).await?;
+    the_master_moves_without_the_database(&stack).await?;
     a_ring_of_caches_gets_a_master(&stack).await?;
     stack.down().await?;
+    Ok(())
+}
+
+/// The master leaves a vacated site for its restart and returns afterwards, with every session and without a MySQL failover.
+async fn the_master_moves_without_the_database(stack: &Stack) -> TestResult {
+    let (before, sessions) = (
+        stack.read_group().await?.base.status.last_failover,
+        stack.start_sessions()?,
+    );
+    let vacate_until = async |year: u16| {
+        let request = format!("{VACATE_CACHE}=iad:until={year}-01-01T00:00:00Z");
+        stack
+            .kubectl(["annotate", "--overwrite", "mysqlfailovergroup", "orders", &request])
+            .await
+    };
+    vacate_until(2999).await?;
+    wait_until_ready_at(stack, "pdx").await?;
+    stack.lab().stop(&ProcessName::valkey("iad")).await?;
+    wait_for_session_writes(&sessions).await?;
+    stack.lab().start(&ProcessName::valkey("iad")).await?;
+    vacate_until(2000).await?;
+    assert_eq!(wait_until_ready_at(stack, "iad").await?.status.last_failover, before);
+    wait_for_session_writes(&sessions).await?;
+    assert_eq!(sessions.stop(stack, "iad").await?.lost(), 0);
     Ok(())
 }
 
