@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::cache_topology::is_vacated;
 use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::ownership::hold;
 use bloodraven_failover::planned::{self, Refusal};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::status::availability::{is_caught_up, ranked_candidates, unavailability};
@@ -236,6 +237,10 @@ fn fail_over(group: &Group, primary: &SiteName, now: Timestamp) -> Step {
 }
 
 fn move_cache(group: &Group, site: &SiteName, now: Timestamp) -> Step {
+    // The restart would wait for a hold too, and the master would move back and forth meanwhile.
+    if let Some(holding) = hold::summarize_holds(group) {
+        return Step::Wait(holding.detail);
+    }
     if !is_vacated(group, site, now.after(VACATE_PERIOD / 2)) {
         return Step::MoveCache(site.clone());
     }

@@ -331,7 +331,7 @@ fn a_required_acknowledger_is_not_restarted() {
     assert!(matches!(cluster.step(), Step::Refuse(_)));
 }
 
-/// The failover waits for deployment holds and the cooldown, and is refused without a candidate.
+/// Any move waits for deployment holds, and a failover also waits for the cooldown and is refused without a candidate.
 #[test]
 fn the_failover_waits_for_holds_and_the_cooldown() {
     let mut cluster = Cluster::outdated(|pod| pod == "mysql-iad");
@@ -342,7 +342,9 @@ fn the_failover_waits_for_holds_and_the_cooldown() {
         until: now().after(Duration::from_secs(60)),
     }];
     cluster.assert_waits();
-    cluster.group.holds.clear();
+    let mut caches = Cluster::outdated(|pod| pod == "cache-iad");
+    caches.group.holds = std::mem::take(&mut cluster.group.holds);
+    caches.assert_waits();
     assert_eq!(cluster.step(), failover());
 
     cluster.record_failover("iad");
