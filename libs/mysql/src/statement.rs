@@ -6,7 +6,6 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ScheduledEvent;
 pub(crate) use bloodraven_types::sql::quoted;
 use bloodraven_types::text::escape_controls;
-use bloodraven_types::tls::TlsMode;
 use secrecy::ExposeSecret as _;
 
 use crate::host::Host;
@@ -140,13 +139,9 @@ impl Statement {
         }
     }
 
-    /// Builds `CLONE INSTANCE` with the replication account. `variables` holds the statements that set its TLS options.
-    pub(crate) fn clone_from(host: &Host, port: u16, options: &MysqlOptions, variables: &str) -> Self {
-        let tls = if options.replication_tls.channel.mode == TlsMode::Disabled && variables.is_empty() {
-            "REQUIRE NO SSL"
-        } else {
-            "REQUIRE SSL"
-        };
+    /// Builds `CLONE INSTANCE` with the replication account. `variables` holds the statements that set its TLS options, and `tls`
+    /// is its `REQUIRE` clause.
+    pub(crate) fn clone_from(host: &Host, port: u16, options: &MysqlOptions, variables: &str, tls: &str) -> Self {
         let user = quoted(&options.replication_user);
         let (host, donor) = (quoted(host.as_str()), quoted(&format!("{}:{port}", host.as_str())));
         Self::with_password(Effect::Detached, options, |password| {
@@ -299,7 +294,7 @@ mod tests {
     #[test]
     fn clone_shows_no_password() {
         let host = Host::parse("db.example.").unwrap();
-        let statement = Statement::clone_from(&host, 3306, &options("s3cret"), "");
+        let statement = Statement::clone_from(&host, 3306, &options("s3cret"), "", "REQUIRE SSL");
         assert!(statement.text().contains("s3cret") && statement.is_detached());
         assert!(
             !statement.display_text().contains("s3cret"),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bloodraven_ports::{DatabaseError, OutsideDonor, ReplicationSource};
 use bloodraven_types::reclone;
+use bloodraven_types::tls::TlsMode;
 
 use super::MysqlSession;
 use crate::rows::{column, only_row};
@@ -110,7 +111,15 @@ impl MysqlSession {
         let host = self.parse_allowed_host(&donor.host, "CLONE INSTANCE")?;
         let options = &self.current_options().await;
         let variables = channel_tls::clone_variables(&options.replication_tls, self.read_channel_tls().await?.as_ref());
-        self.send_clone(Statement::clone_from(&host, donor.port, options, &variables))
+        let tls = if options.replication_tls.channel.mode != TlsMode::Disabled || !variables.is_empty() {
+            "REQUIRE SSL"
+        } else if self.has_keyring().await? {
+            // MySQL clones encrypted data only over TLS, which it then uses if the donor has it.
+            ""
+        } else {
+            "REQUIRE NO SSL"
+        };
+        self.send_clone(Statement::clone_from(&host, donor.port, options, &variables, tls))
             .await
     }
 
@@ -132,6 +141,7 @@ impl MysqlSession {
             donor.address.port,
             &login,
             "SET GLOBAL clone_ssl_ca = ''; ",
+            "REQUIRE SSL",
         ))
         .await
     }

@@ -67,6 +67,15 @@ const TABLE_LIST_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS 
      AND (table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'bloodraven') OR table_schema = 'mysql' AND table_name = 'user')";
 
 impl MysqlSession {
+    pub(super) async fn has_keyring(&self) -> Result<bool, DatabaseError> {
+        let statement = Statement::read_only(ENCRYPTION_QUERY).with_display_text("SELECT the state of the keyring");
+        self.read(statement, INVENTORY_TIMEOUT, |answer| {
+            let row = only_row(answer, 0)?;
+            Ok(column(row, "has_keyring")? || column(row, "is_encrypted")?)
+        })
+        .await
+    }
+
     pub(super) async fn read_table_list(&self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
         let statement = Statement::read_only(TABLE_LIST_QUERY).with_display_text("SELECT the names of the tables");
         self.read(statement, INVENTORY_TIMEOUT, |answer| {
