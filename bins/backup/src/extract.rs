@@ -64,9 +64,9 @@ pub(crate) fn run(common: &CommonArgs, arguments: ExtractArguments) -> Result<()
             .iter()
             .for_each(|warning| eprintln!("warning: {warning}"));
         match result {
- Ok(()) => disk::remove(&work).await,
- Err(_) => result.and(keyring::remove_with(&config, &work).await),
- }
+            Ok(()) => disk::remove(&work).await,
+            Err(_) => result.and(keyring::remove_with(&config, &work).await),
+        }
     })
 }
 

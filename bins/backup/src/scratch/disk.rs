@@ -25,7 +25,7 @@ pub(crate) async fn remove(directory: &Path) -> Result<()> {
     }
 }
 
-/// Makes the directory empty, and private because it will hold the data unencrypted.
+/// Makes the directory empty, and private because it will hold keys or data in plain text.
 pub(crate) async fn recreate(directory: &Path) -> Result<()> {
     remove(directory).await?;
     let created = tokio::fs::DirBuilder::new()

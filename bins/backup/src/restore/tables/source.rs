@@ -100,8 +100,15 @@ impl SourceTable {
         let name = table.quoted();
         // The group may no longer have that tablespace.
         if table.definition(session).await?.contains("\n) /*!50100 TABLESPACE") {
+            let encryption = format!(
+                "SELECT IF(create_options LIKE '%ENCRYPTION=_Y%', 'Y', 'N') FROM information_schema.tables WHERE {}",
+                table.condition()
+            );
+            let encryption: String = sql::value(session, &encryption).await?;
             session
-                .query(&format!("ALTER TABLE {name} TABLESPACE = innodb_file_per_table"))
+                .query(&format!(
+                    "ALTER TABLE {name} TABLESPACE = innodb_file_per_table, ENCRYPTION = '{encryption}'"
+                ))
                 .await?;
         }
         session

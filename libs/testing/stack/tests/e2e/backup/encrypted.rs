@@ -17,7 +17,8 @@ async fn an_encrypted_group_is_restored() -> TestResult {
     )
     .await?;
     insert(&stack, IAD, 3).await?;
-    let cards = "CREATE TABLE app.cards (number VARCHAR(40) PRIMARY KEY) ENCRYPTION = 'Y'; INSERT INTO app.cards VALUES ('secret-row')";
+    let cards = "CREATE TABLESPACE vault ENCRYPTION = 'Y'; \
+        CREATE TABLE app.cards (number VARCHAR(40) PRIMARY KEY) TABLESPACE vault ENCRYPTION = 'Y'; INSERT INTO app.cards VALUES ('secret-row')";
     as_root(&stack, IAD, &[cards]).await?;
     let request = make_mistake(&stack, IAD, "DROP TABLE app.cards").await?;
     let mistake = request.before_gtid.clone().unwrap_or_default();
