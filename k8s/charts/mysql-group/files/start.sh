@@ -142,7 +142,7 @@ done
 [ -e "$data/binlog.index" ] || : > "$new"
 if [ -e "$new" ] && [ -n "${APP_DATABASE:-}" ]; then
     {
-        say "CREATE DATABASE IF NOT EXISTS \`$APP_DATABASE\`;"
+        say "CREATE DATABASE IF NOT EXISTS \`$APP_DATABASE\` ${APP_DATABASE_OPTIONS:-};"
         if [ -n "${APP_USER:-}" ]; then
             account "$APP_USER" % /etc/mysql-accounts/app-password
             say "GRANT ALL ON \`$APP_DATABASE\`.* TO $(quoted "$APP_USER")@'%';"

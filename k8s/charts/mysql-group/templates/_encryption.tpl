@@ -2,13 +2,16 @@
 {{- define "mysql-group.checkEncryption" -}}
 {{- $values := .root.Values -}}
 {{- $name := ($values.encryption).keySecret -}}
-{{- range $site, $needed := dig "status" "encryption" (dict) .found -}}
+{{- range $values.sites -}}
+{{- $site := .name -}}
+{{- with $needed := dig "status" "encryption" $site nil $.found -}}
 {{- if not $name -}}
 {{- fail (printf "encryption.keySecret: %q is encrypted and would not start without it, so nothing was changed" $site) -}}
 {{- end -}}
 {{- $entries := dig "data" (dict) (lookup "v1" "Secret" $.root.Release.Namespace $name) -}}
 {{- if not (hasKey $entries (printf "key-%d" (int64 $needed.key))) -}}
 {{- fail (printf "encryption.keySecret: Secret %s lacks key-%d, which %q needs, so nothing was changed; put that key back" $name (int64 $needed.key) $site) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- if $name -}}
@@ -23,6 +26,17 @@
 {{- fail (printf "encryption.keySecret replaces the setting %s; remove that setting" $setting) -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if the group has been encrypted from its start. */}}
+{{- define "mysql-group.wasInstalledEncrypted" -}}
+{{- if (.Values.encryption).keySecret -}}
+{{- with lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace (include "mysql-group.group" .) -}}
+{{- dig "metadata" "annotations" "bloodraven.shipstream.io/installed-encrypted" "" . -}}
+{{- else -}}
+true
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -52,6 +52,9 @@
 {{- $_ := set $spec "credentials" . -}}
 {{- $_ := set $record "bloodraven.shipstream.io/isolation" (pick (include "mysql-group.isolation" $ | fromYaml) "accounts" "certificates" | toJson) -}}
 {{- end -}}
+{{- with include "mysql-group.wasInstalledEncrypted" . -}}
+{{- $_ := set $record "bloodraven.shipstream.io/installed-encrypted" . -}}
+{{- end -}}
 {{- if .Values.cache.enabled -}}
 {{- $_ := set $spec "dragonfly" (dict "enabled" true "auth" (dict "secretName" (include "mysql-group.cacheSecret" .))) -}}
 {{- end -}}

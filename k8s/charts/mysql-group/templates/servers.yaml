@@ -94,6 +94,10 @@ spec:
             - {name: CONTROLLER_USER, value: {{ $.Values.controllers.mysqlUser | quote }}}
             - {name: REPLICATION_USER, value: {{ $.Values.controllers.replicationUser | quote }}}
             - {name: APP_DATABASE, value: {{ $.Values.application.database | quote }}}
+            {{- if and $keySecret (not (include "mysql-group.wasInstalledEncrypted" $)) }}
+            # A new volume may replay the group's binary logs, so its database must begin as the others did.
+            - {name: APP_DATABASE_OPTIONS, value: "ENCRYPTION 'N'"}
+            {{- end }}
             - {name: APP_USER, value: {{ $.Values.application.user | quote }}}
             {{- if ($.Values.proxy).enabled }}
             - {name: PROXY_USER, value: bloodraven_proxy}

@@ -50,14 +50,18 @@ impl Group<'_> {
 
     /// Deletes a site's volume and its pod, and waits until the new server has been cloned.
     pub(super) fn replace_volume(self, site: &str) -> anyhow::Result<()> {
+        self.delete_volume(site)?;
+        self.wait_until_cloned(site)
+    }
+
+    pub(super) fn delete_volume(self, site: &str) -> anyhow::Result<()> {
         self.0.kubectl(&[
             "delete",
             "persistentvolumeclaim",
             &format!("data-{}", pod(site)),
             "--wait=false",
         ])?;
-        self.0.kubectl(&["delete", "pod", &pod(site)])?;
-        self.wait_until_cloned(site)
+        self.0.kubectl(&["delete", "pod", &pod(site)]).map(drop)
     }
 
     pub(super) fn wait_until_cloned(self, site: &str) -> anyhow::Result<()> {

@@ -8,7 +8,6 @@ use bloodraven_lab::{Wait, random_hex};
 
 use super::Steps;
 use super::restore::{ENABLED, TEST_VALUES};
-use crate::cluster::client::capture_stdout;
 use crate::cluster::local::Cluster;
 use crate::cluster::maintenance::{GROUP, Group, pod};
 use crate::cluster::manual::{Manual, Section};
@@ -58,6 +57,9 @@ impl Steps<'_> {
             group.query_as_root(&group.primary()?, &both).map(drop)
         })?;
         writer.query(&format!("INSERT INTO orders VALUES ('{marker}')"))?;
+        self.measure(writer, "a new volume replayed that history", || {
+            replay_into_new_volume(group)
+        })?;
         let bucket = self.enable_backups(manual, writer)?.context("there is no bucket")?;
         writer.query("CREATE TABLE late (PRIMARY KEY (text)) ENCRYPTION = 'Y' SELECT * FROM orders")?;
         self.measure(writer, "the key was rotated", || {
@@ -105,6 +107,31 @@ impl Steps<'_> {
     }
 }
 
+/// With `rejoin: Manual`, an empty site is not cloned.
+fn replay_into_new_volume(group: Group<'_>) -> anyhow::Result<()> {
+    let set_policy = |rejoin: &str| {
+        let patch = format!(
+            "--patch={}",
+            serde_json::json!({ "spec": { "replication": { "rejoin": rejoin } } })
+        );
+        group
+            .0
+            .kubectl(&["patch", "mysqlfailovergroup", GROUP, "--type=merge", &patch])
+    };
+    set_policy("Manual")?;
+    group.delete_volume("ord")?;
+    let wait = Wait::new("the replay", RESTART_TIMEOUT).every(Duration::from_secs(1));
+    while !group
+        .query_as_root("ord", "SELECT COUNT(*) FROM app.orders")
+        .is_ok_and(|count| count.trim() == "2")
+    {
+        wait.retry_blocking()
+            .with_context(|| group.field("{.status.sites}").unwrap_or_default())?;
+    }
+    group.wait_until_ready()?;
+    set_policy("Automatic").map(drop)
+}
+
 fn rotate_with_crash(manual: &Manual<'_>, group: Group<'_>) -> anyhow::Result<()> {
     let key = serde_json::json!({ "stringData": { "key-3": random_hex(32)? } });
     group
@@ -118,8 +145,12 @@ fn rotate_with_crash(manual: &Manual<'_>, group: Group<'_>) -> anyhow::Result<()
             "the rollout ended after {steps:?}"
         );
     }
-    let promotion = capture_stdout(&mut group.0.plugin(&["promote", GROUP, standby, "--wait"]));
-    expect_refusal(promotion, "is rotating to key-3")?;
+    group.0.plugin(&["promote", GROUP, standby, "--wait"]).output()?;
+    let reason = group.field("{.status.plannedFailover.result.reason}")?;
+    ensure!(
+        reason == "KeyringRotation",
+        "a failover to the rotating site ended with {reason:?}"
+    );
     let wait = Wait::new("the rotation to be interrupted", RESTART_TIMEOUT).every(Duration::from_millis(200));
     let kill = || {
         group.0.kubectl(&[
