@@ -31,8 +31,12 @@ pub fn current_key(group: &Group, site: &SiteName) -> Option<KeyNumber> {
 /// `status.encryption` after a sidecar's report, if that changes it.
 pub fn record_keys(group: &Group, site: &SiteName, report: Option<&NeededKey>) -> Option<BTreeMap<String, NeededKey>> {
     let mut sites = group.added_status.encryption.clone();
+    let is_running = fitness::status_of(group, site)
+        .is_some_and(|status| matches!(status.state, SiteState::ReadOnly | SiteState::Writable));
     match report {
         Some(needed) => sites.insert(site.to_string(), needed.clone()),
+        // A pod without the Secret does not make the volume plain. Its server cannot start.
+        None if !is_running => None,
         None => sites.remove(site.as_str()),
     };
     sites.retain(|name, _| group.site(&SiteName::new(name)).is_some());

@@ -7,9 +7,13 @@ use bloodraven_types::latest::{Group, KeyNumber};
 /// One row for each key, and one for each kind of problem with the Secret.
 pub(super) fn key_rows(group: &Group) -> Vec<(&'static str, String)> {
     let sites = &group.added_status.encryption;
-    let mut keys: BTreeMap<KeyNumber, Vec<&str>> = BTreeMap::new();
+    let mut keys: BTreeMap<KeyNumber, Vec<String>> = BTreeMap::new();
     for (site, needed) in sites {
-        keys.entry(needed.key).or_default().push(site);
+        keys.entry(needed.key).or_default().push(if needed.incomplete {
+            format!("{site} (rotation incomplete)")
+        } else {
+            site.clone()
+        });
     }
     let keys = keys
         .into_iter()

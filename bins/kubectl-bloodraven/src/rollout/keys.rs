@@ -73,6 +73,11 @@ pub(super) fn compare(group: &Group, members: &mut [Member], secrets: &Secrets) 
         if key.is_some() && key < newest && (member.is_ready || member.key.is_some()) {
             (member.is_outdated, member.next_key) = (true, newest);
         }
+        if member.is_ready && !member.is_outdated && reported.is_some_and(|needed| needed.incomplete) {
+            wait = Some(Step::Wait(format!(
+                "{site} has not confirmed its key; if this lasts, fix the error in the log of {member}, and delete the pod"
+            )));
+        }
     }
     wait
 }

@@ -65,7 +65,7 @@ impl KeyHistory {
         let stored = stored.filter(|stored| !users.is_empty() || stored.open(secret).is_ok());
         if let (None, Some(file)) = (&stored, users.values().next()) {
             bail!(
-                "{} is encrypted with another keyring, or {FILE} is lost; replace this site's volume, so that it is cloned",
+                "{} is encrypted with another keyring, or {FILE} is lost; replace this site's volume, and reclone it",
                 file.display()
             );
         }
@@ -75,7 +75,7 @@ impl KeyHistory {
         let mut history = stored.unwrap_or_else(|| Self {
             current: current.clone(),
             earlier: BTreeMap::new(),
-            innodb_keys: Vec::new(),
+            innodb_keys: vec![number],
             server_uuids: BTreeSet::new(),
         });
         if history.current != current {
@@ -87,10 +87,6 @@ impl KeyHistory {
                 .collect::<Option<_>>()
                 .context("cannot encrypt the earlier keys")?;
             history.current = current;
-        }
-        // InnoDB counts from 1 in a new data directory.
-        if users.is_empty() {
-            history.innodb_keys = vec![number];
         }
         history.server_uuids.insert(server_uuid);
         Ok(history)
@@ -116,6 +112,11 @@ impl KeyHistory {
             self.innodb_keys.push(self.current.key);
         }
         self.innodb_keys.len().saturating_sub(newest)
+    }
+
+    /// Whether InnoDB's key with this number is derived from the current key.
+    pub(super) fn is_current(&self, number: u32) -> bool {
+        self.innodb_keys.get(number.saturating_sub(1) as usize) == Some(&self.current.key)
     }
 
     /// It has no key beyond the planned ones, so an application's own rotation fails on the primary and cannot stop a replica.
@@ -146,7 +147,7 @@ impl KeyHistory {
             .iter()
             .map(|(number, sealed)| Some((*number, current.unseal(sealed)?)));
         let keys: Option<_> = earlier.chain([Some((self.current.key, current.clone()))]).collect();
-        keys.with_context(|| format!("{FILE} is damaged; replace this site's volume, so that it is cloned"))
+        keys.with_context(|| format!("{FILE} is damaged; replace this site's volume, and reclone it"))
     }
 }
 
@@ -195,6 +196,8 @@ mod tests {
             (&[7], &[1, 3], 1),
             (&[7], &[4], 0),
             (&[7, 8], &[4], 1),
+            // Data files that were only moved away must still open when they are back.
+            (&[8], &[], 4),
         ] {
             assert_eq!(
                 start(&mut history, &secret(entries), headers),

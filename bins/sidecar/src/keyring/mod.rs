@@ -19,7 +19,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, bail};
-use bloodraven_mysql::keyring::{Component, KEYRING_FILE, SecretKeys, find_key_users, unless_missing};
+use bloodraven_mysql::keyring::{
+    Component, KEYRING_FILE, KeyKind, SecretKeys, find_key_users, read_key_name, unless_missing,
+};
 use clap::Parser;
 
 use self::history::{KeyHistory, KeyUsers};
@@ -135,7 +137,10 @@ impl Server {
             .transpose()
             .context("cannot read the init file")?
             .unwrap_or_default();
-        statements.extend(b"\nSET SESSION sql_log_bin = 0;\nALTER TABLESPACE mysql ENCRYPTION = 'Y';\n");
+        statements.extend(b"\nSET SESSION sql_log_bin = 0;\n");
+        if !is_dictionary_encrypted(&self.data_dir)? {
+            statements.extend(b"ALTER TABLESPACE mysql ENCRYPTION = 'Y';\n");
+        }
         statements.extend(b"ALTER INSTANCE ROTATE INNODB MASTER KEY;\n".repeat(rotations));
         // That directory is private, and the statements have passwords.
         let init_file = component.program.with_file_name("init.sql");
@@ -180,4 +185,11 @@ impl Server {
 
 fn read_secret(directory: &Path) -> Result<SecretKeys> {
     SecretKeys::read(directory).with_context(|| format!("cannot read the keys in {}", directory.display()))
+}
+
+/// After a clone, the next start replaces the file with the donor's.
+fn is_dictionary_encrypted(data_dir: &Path) -> Result<bool> {
+    let [cloned, own] = ["mysql.ibd.#clone", "mysql.ibd"].map(|name| data_dir.join(name));
+    let key = read_key_name(if cloned.exists() { &cloned } else { &own }, KeyKind::InnoDb);
+    Ok(key.context("cannot read mysql.ibd")?.is_some())
 }

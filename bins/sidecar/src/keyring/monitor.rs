@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use bloodraven_mysql::keyring::{find_key_users, unless_missing};
 use bloodraven_service::{BoxError, Context};
 use bloodraven_types::latest::NeededKey;
 use tokio::sync::watch;
@@ -11,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::history::KeyHistory;
-use super::read_secret;
+use super::{is_dictionary_encrypted, read_secret};
 use crate::config::SidecarConfig;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,9 +44,16 @@ pub(crate) fn start(context: &Context<SidecarConfig>) -> watch::Receiver<Option<
 }
 
 fn check(data_dir: &Path, secret_dir: &Path) -> anyhow::Result<NeededKey> {
-    let mut needed = KeyHistory::read(data_dir)?
-        .context("the data directory records no key")?
-        .current;
+    let history = KeyHistory::read(data_dir)?.context("the data directory records no key")?;
+    // A rotation writes the redo log's header at once, and the tablespaces' headers only with their other pages.
+    let redo_logs = unless_missing(find_key_users(&data_dir.join("#innodb_redo")))?.unwrap_or_default();
+    let is_behind = redo_logs
+        .keys()
+        .map(|name| name.number)
+        .max()
+        .is_some_and(|number| !history.is_current(number));
+    let mut needed = history.current;
+    needed.incomplete = is_behind || !is_dictionary_encrypted(data_dir)?;
     needed.problem = read_secret(secret_dir)?
         .find(&needed)
         .err()

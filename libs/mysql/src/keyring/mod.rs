@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 pub use component::{Component, KEYRING_FILE};
 pub use log_file::LogFile;
 pub use secret::{MissingKey, SecretKey, SecretKeys};
-pub use usage::{KeyKind, KeyName, find_key_users};
+pub use usage::{KeyKind, KeyName, find_key_users, read_key_name};
 
 /// A named key, which encrypts the keys of individual files.
 #[derive(Clone, PartialEq, Eq)]

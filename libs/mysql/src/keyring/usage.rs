@@ -1,4 +1,4 @@
-//! Finds the master keys that the headers of a stopped server's files name.
+//! Finds the master keys that the headers of a server's files name.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,6 +7,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use super::log_file::{HEADER_BYTES, Header};
+use super::unless_missing;
 
 pub(super) const LOG_KEY_PREFIX: &str = "MySQLReplicationKey_";
 /// Precedes the key's number and the server's UUID in the first page of an InnoDB file.
@@ -48,28 +49,35 @@ impl fmt::Display for KeyName {
 /// # Errors
 /// If a file cannot be read.
 pub fn find_key_users(directory: &Path) -> io::Result<BTreeMap<KeyName, PathBuf>> {
-    let (mut users, mut start) = (BTreeMap::new(), Vec::new());
+    let mut users = BTreeMap::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let (path, name) = (entry.path(), entry.file_name());
+        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
         if entry.file_type()?.is_dir() {
-            if name != "lost+found" {
+            // These belong to the file system, such as its snapshots.
+            if name != "lost+found" && !name.starts_with('.') {
                 users.extend(find_key_users(&path)?);
             }
-        } else if let Some(kind) = classify(&name.to_string_lossy()) {
-            let file = File::open(&path)?;
-            start.clear();
-            let key = match kind {
-                KeyKind::InnoDb => file
-                    .take(INNODB_HEADER_BYTES)
-                    .read_to_end(&mut start)
-                    .map(|_| innodb_key(&start)),
-                KeyKind::Log => file.take(HEADER_BYTES).read_to_end(&mut start).map(|_| log_key(&start)),
-            };
-            users.extend(key?.map(|key| (key, path)));
+        } else if let Some(kind) = classify(&name) {
+            users.extend(read_key_name(&path, kind)?.map(|key| (key, path)));
         }
     }
     Ok(users)
+}
+
+/// The key in a file's header, or `None` if the file is plain or does not exist.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn read_key_name(path: &Path, kind: KeyKind) -> io::Result<Option<KeyName>> {
+    let read = |length: u64| {
+        let mut start = Vec::with_capacity(length as usize);
+        unless_missing(File::open(path).and_then(|file| file.take(length).read_to_end(&mut start))).map(|_| start)
+    };
+    Ok(match kind {
+        KeyKind::InnoDb => innodb_key(&read(INNODB_HEADER_BYTES)?),
+        KeyKind::Log => log_key(&read(HEADER_BYTES)?),
+    })
 }
 
 /// Spare redo logs and the doublewrite files keep headers that the server no longer needs.

@@ -1,26 +1,13 @@
-//! Servers that start through `bloodraven-sidecar keyring`, as in the chart.
+//! The keys of a stack whose servers are encrypted.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bloodraven_lab::{MysqlNode, random_hex};
 
 use crate::error::StackError;
 use crate::options::StackOptions;
-use crate::program::Component;
 use crate::stack::Stack;
-
-/// The servers start with the lab, so the first of them creates the Secret.
-const WRAPPER: &str = r#"
-dir=$1 data=$2 && shift 2
-secret=$dir/../key-secret
-if [ ! -d "$secret" ]; then
-    mkdir "$dir/draft" && openssl rand -hex 32 > "$dir/draft/key-1"
-    mv -T "$dir/draft" "$secret" 2> /dev/null || [ -d "$secret" ]
-fi
-"$sidecar" keyring stage "$data" "$dir/memory" --secret-dir="$secret"
-exec "$sidecar" keyring exec "$data" "$dir/memory" "$@" $(sed -n 's/^init_file=/--init-file=/p' "$dir/my.cnf")
-"#;
 
 impl StackOptions {
     /// Encrypts the servers with `key-1` of [`Stack::key_secret`].
@@ -29,11 +16,6 @@ impl StackOptions {
         self.encrypted = true;
         self
     }
-}
-
-pub(crate) fn wrapper(binary_dir: &Path) -> String {
-    let sidecar = binary_dir.join(Component::Sidecar.name()).display().to_string();
-    format!("sidecar='{}'{WRAPPER}", sidecar.replace('\'', r"'\''"))
 }
 
 impl Stack {

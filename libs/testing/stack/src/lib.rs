@@ -37,6 +37,7 @@ mod error;
 mod files;
 mod gate;
 mod group;
+mod keyring_wrapper;
 mod ledger;
 mod lines;
 mod log_check;

@@ -104,7 +104,7 @@ impl Stack {
             check_built(&program_dir.join(program.name()))?;
         }
         let mut lab = options.lab.clone();
-        lab.mysqld_wrapper = options.encrypted.then(|| crate::encryption::wrapper(&program_dir));
+        lab.mysqld_wrapper = options.encrypted.then(|| crate::keyring_wrapper::script(&program_dir));
         let lab = lab
             .with_manifests(checkout.join("k8s/crds"))
             .with_manifests(checkout.join("k8s/rbac"))

@@ -33,6 +33,9 @@ pub struct NeededKey {
     pub key: KeyNumber,
     /// Identifies its value.
     pub fingerprint: String,
+    /// Whether InnoDB has yet to move to this key. If that outlasts the server's start, a statement in its init file has failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
     /// Why a new pod could not start with the Secret as it is now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
@@ -44,6 +47,7 @@ impl NeededKey {
         Self {
             key,
             fingerprint,
+            incomplete: false,
             problem: None,
         }
     }

@@ -66,6 +66,8 @@ fn sites_rotate_in_order() {
         cluster.use_key(site, 2);
     }
     assert_eq!(cluster.step_with(&BOTH[1..]), "the rollout is complete");
+    cluster.group.added_status.encryption.get_mut("iad").unwrap().incomplete = true;
+    assert!(cluster.step_with(&BOTH).starts_with("waiting: iad has not confirmed"));
 }
 
 /// No pod restarts if a needed key is removed or changed, an entry is misnamed, or encryption is turned off.
@@ -83,6 +85,15 @@ fn a_damaged_secret_stops_the_rollout() {
     }
     cluster.member("mysql-ord").key_secret = None;
     assert!(cluster.step_with(&BOTH).starts_with("refused: ord is encrypted"));
+}
+
+/// A sidecar without keys removes its site's entry only if the server runs without them.
+#[test]
+fn a_site_that_cannot_start_keeps_its_entry() {
+    let (mut cluster, ord) = (Cluster::encrypted(), SiteName::new("ord"));
+    assert!(!record_keys(&cluster.group, &ord, None).unwrap().contains_key("ord"));
+    cluster.server("ord").state = SiteState::Unreachable;
+    assert_eq!(record_keys(&cluster.group, &ord, None), None);
 }
 
 /// A planned failover to a marked site is refused until the site is back with the key, even if the mark stays (PF-ADM-02).

@@ -1797,6 +1797,11 @@ spec:
                     fingerprint:
                       description: Identifies its value.
                       type: string
+                    incomplete:
+                      description: >-
+                        Whether InnoDB has yet to move to this key. If that outlasts the server's
+                        start, a statement in its init file has failed.
+                      type: boolean
                     key:
                       description: "The number of its entry in the Secret: 2 for `key-2`."
                       format: int64

@@ -11,7 +11,7 @@ async fn wait_for_key(stack: &Stack, site: &str, number: u32) -> TestResult {
             .added_status
             .encryption
             .get(site)
-            .is_some_and(|needed| needed.key.0 == number)
+            .is_some_and(|needed| needed.key.0 == number && !needed.incomplete)
     };
     Ok(stack
         .wait_until("the site's key", REJOIN_TIMEOUT, has_key)
@@ -37,7 +37,10 @@ async fn replace_pod(stack: &Stack, site: &str) -> TestResult {
 /// recovers from a crash without the old key, while a site that still needs that key refuses to start.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_encrypted_site_is_rewound_and_rotated() -> TestResult {
-    let stack = start_group(automatic("encrypted").with_encryption()).await?;
+    // The clone at the end needs TLS regardless.
+    let options =
+        automatic("encrypted").with_setting(Component::TopologyManager, "mysql.replication-tls.mode", "disabled");
+    let stack = start_group(options.with_encryption()).await?;
     let tables = [
         "CREATE TABLE app.cards (number VARCHAR(40) PRIMARY KEY); INSERT INTO app.cards VALUES ('secret-row-1')",
         "CREATE TABLE app.plain (text VARCHAR(40) PRIMARY KEY) ENCRYPTION = 'N'; INSERT INTO app.plain VALUES ('plain-row')",
@@ -49,6 +52,11 @@ async fn an_encrypted_site_is_rewound_and_rotated() -> TestResult {
             .await
             .is_err()
     );
+    let dictionary = "SELECT encryption FROM information_schema.innodb_tablespaces WHERE name = 'mysql'";
+    assert_eq!(
+        stack.lab().mysql(IAD).await?.query_first(dictionary).await?,
+        Some("Y".to_owned())
+    );
     stack.add_key()?;
     crash_during(&stack, "INSERT INTO app.cards VALUES ('secret-row-2')", &[]).await?;
     assert!(stack.start_server(IAD).await?);
@@ -58,6 +66,29 @@ async fn an_encrypted_site_is_rewound_and_rotated() -> TestResult {
     assert!(!find_files_with("plain-row", &[stack.lab().dir()])?.is_empty());
 
     assert_eq!(read_header(&stack, IAD).await?, Some(1));
+    // An error in the init file skips the rotation.
+    let (config, init_file) = (&stack.lab().site(IAD)?.config_file, stack.dir().join("init.sql"));
+    std::fs::write(
+        config,
+        format!(
+            "{}init_file={}\n",
+            std::fs::read_to_string(config)?,
+            init_file.display()
+        ),
+    )?;
+    std::fs::write(&init_file, "DROP USER nobody;")?;
+    replace_pod(&stack, IAD).await?;
+    let is_incomplete = |group: &Group| {
+        group
+            .added_status
+            .encryption
+            .get(IAD)
+            .is_some_and(|needed| needed.incomplete)
+    };
+    stack
+        .wait_until("an incomplete rotation", REJOIN_TIMEOUT, is_incomplete)
+        .await?;
+    std::fs::write(&init_file, "")?;
     let before = executed_gtids(&stack, IAD).await?;
     replace_pod(&stack, IAD).await?;
     // The redo log still has records with the first key.
