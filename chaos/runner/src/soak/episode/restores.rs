@@ -118,7 +118,7 @@ impl Episode<'_> {
                 continue;
             }
             let violation = |error: anyhow::Error| Oracle::Restorable.violation(format!("{what}: {error:#}"));
-            let server = bed.stack.start_plain_server(&extraction.directory, &[]).await;
+            let server = bed.stack.open_extraction(&extraction, &[]).await;
             let server = server.map_err(|error| violation(error.into()))?;
             let root = with_timeout(server.connect()).await?;
             let restored = with_timeout(State::read(bed, root, "the restored server"))

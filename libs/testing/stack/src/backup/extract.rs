@@ -109,8 +109,27 @@ impl Stack {
     /// # Errors
     /// If the server does not start.
     pub async fn start_plain_server(&self, data: &Path, options: &[&str]) -> Result<PlainServer, StackError> {
+        self.start_mysqld(self.lab.mysqld_script(), data, options).await
+    }
+
+    /// Like [`Stack::start_plain_server`], with the keyring of the command that `extract` has printed for encrypted data.
+    ///
+    /// # Errors
+    /// If the server does not start.
+    pub async fn open_extraction(&self, extraction: &Extraction, options: &[&str]) -> Result<PlainServer, StackError> {
+        let command = extraction.stderr.lines().filter(|line| line.starts_with("to read it"));
+        let mut words = command.flat_map(|line| line.split([' ', '\'']));
+        let program = words
+            .find(|word| word.ends_with("/mysqld"))
+            .map_or_else(|| self.lab.mysqld_script(), PathBuf::from);
+        let plugins = Vec::from_iter(words.find(|word| word.starts_with("--plugin-dir=")));
+        self.start_mysqld(program, &extraction.directory, &[options, &plugins].concat())
+            .await
+    }
+
+    async fn start_mysqld(&self, program: PathBuf, data: &Path, options: &[&str]) -> Result<PlainServer, StackError> {
         let socket = self.lab.dir().join(format!("{}.sock", random_hex(4)?));
-        let (program, log) = (self.lab.mysqld_script(), socket.with_extension("log"));
+        let log = socket.with_extension("log");
         let mut command = command_killed_on_exit(&program);
         command
             .args(SERVER_OPTIONS)
