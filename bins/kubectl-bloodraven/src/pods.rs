@@ -145,9 +145,9 @@ impl Pod {
     pub(crate) fn sidecar_name(&self) -> Option<&str> {
         let is_sidecar = |container: &&Value| {
             let words = items(container, "/command").chain(items(container, "/args"));
-            words
-                .filter_map(Value::as_str)
-                .any(|word| word.ends_with("bloodraven-sidecar"))
+            let mut words = words.filter_map(Value::as_str);
+            // The other containers of an encrypted server run the same program to build its keyring.
+            words.any(|word| word.ends_with("bloodraven-sidecar")) && words.next() != Some("keyring")
         };
         self.containers().find(is_sidecar)?.get("name")?.as_str()
     }
