@@ -1,11 +1,14 @@
 //! Reading a run back from the stream, for administrators.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use async_nats::jetstream::consumer::{DeliverPolicy, pull::OrderedConfig};
+use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
 use bloodraven_messages::latest::{Message, decode, group_subjects};
 use bloodraven_types::{GroupKey, RunId};
 use futures::StreamExt as _;
+use futures::future::try_join_all;
 use tracing::debug;
 
 use crate::connection::Connection;
@@ -14,6 +17,10 @@ use crate::stream::STREAM;
 
 /// Timeout for each stored message, so that a stalled stream cannot hang the CLI.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Each message takes a round trip, so this many parts of the stream are read at once.
+const PARTS: u64 = 64;
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reads all stored messages of a run in stream order, or of all the group's runs if `run_id` is `None`. Messages of
 /// other versions are skipped.
@@ -21,47 +28,83 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// Fails if the stream cannot be read to the end.
 pub async fn read_run(connection: &Connection, group: &GroupKey, run_id: Option<RunId>) -> Result<Vec<Message>> {
-    let failed = |action| {
-        move |source| Error::Stream {
-            stream: STREAM,
-            action,
-            source,
-        }
+    let failed = |action, source| Error::Stream {
+        stream: STREAM,
+        action,
+        source,
     };
     let stream = connection.jetstream.get_stream(STREAM).await;
-    let stream = stream.map_err(|error| failed("find it")(error.into()))?;
-    let config = |name| OrderedConfig {
-        name,
-        filter_subject: group_subjects(group),
+    let stream = stream.map_err(|error| failed("find it", error.into()))?;
+    let subjects = group_subjects(group);
+    let mut messages = match read_by_sequence(&stream, &subjects).await {
+        Ok(messages) => messages,
+        // The permissions of release 0.3.0 and earlier allow only a consumer.
+        Err(cause) => read_with_consumer(&stream, subjects)
+            .await
+            .map_err(|_| failed("read it to the end", cause))?,
+    };
+    messages.retain(|message| run_id.is_none_or(|id| id == message.about.run_id));
+    Ok(messages)
+}
+
+async fn read_by_sequence(stream: &Stream, subjects: &str) -> std::result::Result<Vec<Message>, Cause> {
+    let state = &stream.cached_info().state;
+    let parts = split(state.first_sequence.max(1)..state.last_sequence + 1).map(|mut part| async move {
+        let mut messages = Vec::new();
+        while !part.is_empty() {
+            let stored = match stream.get_first_raw_message_by_subject(subjects, part.start).await {
+                Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => break,
+                stored => stored?,
+            };
+            if part.contains(&stored.sequence) {
+                messages.extend(decode_or_skip(&stored.subject, &stored.payload));
+            }
+            part.start = stored.sequence + 1;
+        }
+        Ok::<_, Cause>(messages)
+    });
+    Ok(try_join_all(parts).await?.into_iter().flatten().collect())
+}
+
+fn split(all: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let length = all.end.saturating_sub(all.start).div_ceil(PARTS);
+    let starts = (0..PARTS).map(move |part| all.start + part * length);
+    starts.map(move |start| start..all.end.min(start + length))
+}
+
+async fn read_with_consumer(stream: &Stream, filter_subject: String) -> std::result::Result<Vec<Message>, Cause> {
+    let config = OrderedConfig {
+        filter_subject,
         deliver_policy: DeliverPolicy::All,
         ..OrderedConfig::default()
     };
-    // The last token of an inbox is unique.
-    let name = connection.client.new_inbox().rsplit('.').next().map(str::to_owned);
-    let consumer = match stream.create_consumer(config(name)).await {
-        // The permissions of release 0.3.0 and earlier allow only a consumer that the server names.
-        Err(_) => stream.create_consumer(config(None)).await,
-        created => created,
-    };
-    let consumer = consumer.map_err(|error| failed("read it")(error.into()))?;
+    let consumer = stream.create_consumer(config).await?;
     let mut pending = consumer.cached_info().num_pending;
-    let messages = consumer.messages().await;
-    let mut messages = messages.map_err(|error| failed("read it")(error.into()))?;
-    let mut run = Vec::new();
+    let (mut deliveries, mut messages) = (consumer.messages().await?, Vec::new());
     while pending > 0 {
-        let next = tokio::time::timeout(READ_TIMEOUT, messages.next()).await;
-        let stalled = || "timed out waiting for the next message".into();
-        let stored = next
-            .ok()
-            .flatten()
-            .ok_or_else(|| failed("read it to the end")(stalled()))?;
-        let stored = stored.map_err(|error| failed("read it to the end")(error.into()))?;
-        pending = stored.info().map_err(failed("read it to the end"))?.pending;
-        match decode(Some(&stored.subject), &stored.payload) {
-            Ok(message) if run_id.is_none_or(|id| id == message.about.run_id) => run.push(message),
-            Ok(_) => {}
-            Err(error) => debug!(%error, subject = %stored.subject, "skipped a message that cannot be decoded"),
+        let next = tokio::time::timeout(READ_TIMEOUT, deliveries.next()).await?;
+        let stored = next.ok_or("the consumer has ended")??;
+        pending = stored.info()?.pending;
+        messages.extend(decode_or_skip(&stored.subject, &stored.payload));
+    }
+    Ok(messages)
+}
+
+fn decode_or_skip(subject: &str, payload: &[u8]) -> Option<Message> {
+    decode(Some(subject), payload)
+        .inspect_err(|error| debug!(%error, subject, "skipped a message that cannot be decoded"))
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The parts of a stream cover each sequence number once and in order, whatever its length.
+    #[test]
+    fn parts_cover_the_stream() {
+        for all in [1..1, 1..2, 7..70, 7..71, 7..72, 1_000..9_999] {
+            assert!(split(all.clone()).flatten().eq(all));
         }
     }
-    Ok(run)
 }

@@ -63,6 +63,13 @@ impl Fixture {
         serde_json::from_slice(&retry_until_ok(api, send).await.payload).unwrap()
     }
 
+    async fn read_history(&self) -> Vec<Message> {
+        let secret = password(&self.lab, part(READER));
+        let reader = connect_as_component(&self.lab, READER, secret.as_str().into()).await;
+        let group = run_of("orders", 1).group;
+        retry_until_ok("the stream is read", || read_run(&reader, &group, None)).await
+    }
+
     async fn consumer(&self, name: &str) -> Value {
         self.request(&format!("CONSUMER.INFO.{STREAM}.{name}"), Value::Null)
             .await
@@ -76,7 +83,7 @@ async fn next(subscriber: &mut async_nats::Subscriber) -> async_nats::Message {
         .unwrap()
 }
 
-/// `subscribe`, `stream ls`, `stream get`, `stream view` and the consumer reports work for the read-only user.
+/// `subscribe`, `stream ls`, `stream subjects`, `stream get` and the consumer reports work for the read-only user.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nats_cli_can_inspect_the_stream() {
     let fixture = Fixture::start("nats-cli", nats_permissions()).await;
@@ -92,6 +99,9 @@ async fn the_nats_cli_can_inspect_the_stream() {
     let stream = fixture.request(&format!("STREAM.INFO.{STREAM}"), Value::Null).await;
     assert_eq!(stream["state"]["messages"], 1, "{stream}");
     let subject = "bloodraven.v1.default.orders.command.probe-grant";
+    let filter = json!({ "subjects_filter": GROUP_SUBJECTS, "offset": 0 });
+    let subjects = fixture.request(&format!("STREAM.INFO.{STREAM}"), filter).await;
+    assert_eq!(subjects["state"]["subjects"], json!({ subject: 1 }), "{subjects}");
     for selector in [json!({ "seq": 1 }), json!({ "last_by_subj": subject })] {
         let stored = fixture.request(&format!("STREAM.MSG.GET.{STREAM}"), selector).await;
         assert_eq!(stored["message"]["subject"], subject, "{stored}");
@@ -101,30 +111,6 @@ async fn the_nats_cli_can_inspect_the_stream() {
     assert_eq!(names["consumers"], json!([CONTROLLER]));
     let report = fixture.request(&format!("CONSUMER.LIST.{STREAM}"), first_page()).await;
     assert_eq!(report["consumers"][0]["name"], CONTROLLER, "{report}");
-
-    for (name, filter) in [("stream_pager_1", ">"), ("stream_pager_2", GROUP_SUBJECTS)] {
-        let config = json!({
-            "name": name, "durable_name": name, "filter_subject": filter, "deliver_policy": "all", "ack_policy": "explicit",
-            "inactive_threshold": 3_600_000_000_000_u64, "mem_storage": true, "num_replicas": 1,
-        });
-        let create = json!({ "stream_name": STREAM, "config": config });
-        let created = fixture
-            .request(&format!("CONSUMER.CREATE.{STREAM}.{name}.{filter}"), create)
-            .await;
-        assert_eq!(created["num_pending"], 1, "{created}");
-        let (inbox, fetch) = (cli.new_inbox(), format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{name}"));
-        let mut page = cli.subscribe(inbox.clone()).await.unwrap();
-        let batch = json!({ "batch": 10, "no_wait": true }).to_string();
-        cli.publish_with_reply(fetch, inbox, batch.into()).await.unwrap();
-        let message = next(&mut page).await;
-        assert_eq!(message.subject.as_str(), subject);
-        // The server answers an acknowledgement that has a reply subject.
-        cli.request(message.reply.unwrap(), "+ACK".into()).await.unwrap();
-        let deleted = fixture
-            .request(&format!("CONSUMER.DELETE.{STREAM}.{name}"), Value::Null)
-            .await;
-        assert_eq!(deleted["success"], true, "{deleted}");
-    }
 
     let mut live = cli.subscribe(GROUP_SUBJECTS).await.unwrap();
     let backlog = fixture.consumer(CONTROLLER).await;
@@ -141,18 +127,15 @@ async fn the_nats_cli_can_inspect_the_stream() {
     }
 }
 
-/// The read-only user's requests to update, delete, advance or pause a controller's consumer, or to remove a message, are refused.
+/// The read-only user's requests to create a consumer, to change a controller's, or to remove a message, are refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reader_is_refused_changes_to_a_controllers_consumer() {
     let fixture = Fixture::start("nats-reader", nats_permissions()).await;
     let before = fixture.consumer(CONTROLLER).await["config"].clone();
     assert_eq!(before["name"], CONTROLLER);
-    let update = |name: Option<&str>, durable: Option<&str>| {
-        let mut config = before.clone();
-        (config["name"], config["durable_name"]) = (name.into(), durable.into());
-        config["max_ack_pending"] = 1.into();
-        json!({ "stream_name": STREAM, "config": config })
-    };
+    let mut config = before.clone();
+    config["max_ack_pending"] = 1.into();
+    let update = json!({ "stream_name": STREAM, "config": config }).to_string();
     let of_controller = [
         "CREATE",
         "DURABLE.CREATE",
@@ -165,6 +148,8 @@ async fn the_reader_is_refused_changes_to_a_controllers_consumer() {
     .map(|verb| format!("$JS.API.CONSUMER.{verb}.{STREAM}.{CONTROLLER}"));
     let others = [
         format!("$JS.API.CONSUMER.CREATE.{STREAM}"),
+        format!("$JS.API.CONSUMER.CREATE.{STREAM}.own"),
+        format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.own"),
         format!("$JS.API.CONSUMER.CREATE.{STREAM}.{CONTROLLER}.{GROUP_SUBJECTS}"),
         format!("$JS.ACK.{STREAM}.{CONTROLLER}.1.1.1.1.0"),
         format!("$JS.ACK._.hash.{STREAM}.{CONTROLLER}.1.1.1.1.0"),
@@ -172,40 +157,66 @@ async fn the_reader_is_refused_changes_to_a_controllers_consumer() {
         format!("$JS.API.STREAM.MSG.DELETE.{STREAM}"),
     ];
     for subject in of_controller.iter().chain(&others) {
-        let request = update(Some(CONTROLLER), None).to_string();
-        let refusal = publish_rejection(&fixture.lab, part(READER), subject, request.as_bytes()).await;
+        let refusal = publish_rejection(&fixture.lab, part(READER), subject, update.as_bytes()).await;
         assert!(
             refusal.is_some_and(|text| text.contains("Permissions Violation")),
             "{subject}"
         );
     }
-    // Permissions apply to the subject alone, so the server must not prefer a name in the request.
-    let (own, theirs) = (Some("own"), Some(CONTROLLER));
-    for (name, durable) in [
-        (theirs, None),
-        (None, theirs),
-        (theirs, theirs),
-        (own, theirs),
-        (theirs, own),
-    ] {
-        let create = format!("CONSUMER.CREATE.{STREAM}.own");
-        let reply = fixture.request(&create, update(name, durable)).await;
-        assert_ne!(reply["name"], CONTROLLER, "{reply}");
-    }
     assert_eq!(fixture.consumer(CONTROLLER).await["config"], before);
 }
 
-/// `runs` also works on servers that still have the permissions of release 0.3.0, which allow only unnamed consumers.
+/// The server does not check where a reply goes, but no reply to the read-only user changes a consumer, removes a message, or
+/// passes for a controller's.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redirected_reply_is_harmless() {
+    let fixture = Fixture::start("nats-replies", nats_permissions()).await;
+    fixture.send_command().await;
+    let state = async || {
+        let stream = fixture.request(&format!("STREAM.INFO.{STREAM}"), Value::Null).await;
+        let consumer = fixture.consumer(CONTROLLER).await;
+        let delivered = &consumer["delivered"]["consumer_seq"];
+        json!([
+            stream["config"],
+            stream["state"]["first_seq"],
+            consumer["created"],
+            consumer["config"],
+            delivered
+        ])
+    };
+    let before = state().await;
+    let mut targets = vec!["bloodraven.v1.default.orders.command.probe-grant".to_owned()];
+    targets.extend(["DELETE", "PURGE", "UPDATE", "MSG.DELETE"].map(|verb| format!("$JS.API.STREAM.{verb}.{STREAM}")));
+    targets.extend(
+        ["CREATE", "DELETE", "MSG.NEXT", "PAUSE", "RESET"]
+            .map(|verb| format!("$JS.API.CONSUMER.{verb}.{STREAM}.{CONTROLLER}")),
+    );
+    for allowed in part(READER).permissions().publish {
+        for target in &targets {
+            for body in ["", r#"{"seq":1}"#] {
+                let request = allowed.replace('*', CONTROLLER);
+                fixture
+                    .cli
+                    .publish_with_reply(request.clone(), target.clone(), body.into())
+                    .await
+                    .unwrap();
+                // The same server answers this request after that one.
+                retry_until_ok(&request, || fixture.cli.request(request.clone(), body.into())).await;
+                assert_eq!(state().await, before, "{request} with the reply subject {target}");
+            }
+        }
+    }
+    assert_eq!(fixture.read_history().await.len(), 1);
+}
+
+/// `runs` also works on servers that still have the permissions of release 0.3.0, which allow only a consumer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_is_read_with_the_earlier_permissions() {
-    let create = format!("$JS.API.CONSUMER.CREATE.{STREAM}");
-    let earlier = nats_permissions().replace(&format!("\"{create}.*.>\""), &format!("\"{create}\""));
+    let consumers = ["CREATE.{}", "INFO.{}.*", "DELETE.{}.*", "MSG.NEXT.{}.*"]
+        .map(|request| format!("\"$JS.API.CONSUMER.{}\"", request.replace("{}", STREAM)));
+    let earlier = nats_permissions().replace(&format!("\"$JS.API.STREAM.MSG.GET.{STREAM}\""), &consumers.join("\n"));
     assert_ne!(earlier, nats_permissions());
     let fixture = Fixture::start("nats-earlier", earlier).await;
     fixture.send_command().await;
-    let secret = password(&fixture.lab, part(READER));
-    let reader = connect_as_component(&fixture.lab, READER, secret.as_str().into()).await;
-    let group = run_of("orders", 1).group;
-    let history = retry_until_ok("the stream is read", || read_run(&reader, &group, None)).await;
-    assert_eq!(history.len(), 1);
+    assert_eq!(fixture.read_history().await.len(), 1);
 }

@@ -3,8 +3,8 @@
 //!
 //! The server does not check the subject to which it sends a reply. A client that could change the stream, or get a message
 //! without the API's wrapper, could therefore make the server itself publish a command. Only the controller that sends
-//! commands manages the stream, and no user has access to `DIRECT.GET`. A pull request remains such a way to send an empty
-//! request to the API, which suffices to delete a consumer or the stream.
+//! commands manages the stream, and no user has access to `DIRECT.GET`. A consumer remains such a way to send an empty
+//! request to the API, which suffices to delete a consumer or the stream. The read-only user therefore has none.
 
 use std::fmt::{self, Write as _};
 
@@ -97,7 +97,7 @@ impl Part {
 }
 
 impl Permissions {
-    /// Allows the read-only commands of the NATS CLI. They read through consumers of their own, whose names are unknown.
+    /// Allows `runs`, and the commands of the NATS CLI that read without a consumer.
     fn allow_stream_reads(&mut self) {
         self.subscribe.push(STREAM_SUBJECTS.to_owned());
         let api = |request: &str| format!("{JETSTREAM_API_PREFIX}.{request}");
@@ -106,16 +106,6 @@ impl Permissions {
         self.publish
             .extend(of_stream.map(|request| api(&format!("{request}.{STREAM}"))));
         self.publish.push(api(&format!("CONSUMER.INFO.{STREAM}.*")));
-        self.publish.extend(consumer_changes("*"));
-        let controllers = PARTS.iter().filter(|part| part.has_consumer());
-        self.not_publish
-            .extend(controllers.flat_map(|part| consumer_changes(part.program)));
-    }
-}
-
-impl Part {
-    const fn has_consumer(&self) -> bool {
-        matches!(self.role, Role::Recorder | Role::Executor | Role::Manager)
     }
 }
 
@@ -127,17 +117,6 @@ fn consumer_subjects(durable: &str) -> Vec<String> {
             .map(|verb| format!("{JETSTREAM_API_PREFIX}.CONSUMER.{verb}.{STREAM}.{durable}")),
     );
     subjects.extend(acknowledgements(durable));
-    subjects
-}
-
-/// The subjects that create, update, delete or advance a consumer. A `CREATE` without a name in its subject is not among them:
-/// the server would take the name from the request, and update whichever consumer has it.
-fn consumer_changes(name: &str) -> Vec<String> {
-    let request = |verb: &str| format!("{JETSTREAM_API_PREFIX}.CONSUMER.{verb}.{STREAM}.{name}");
-    let mut subjects = Vec::from(["CREATE", "DELETE", "MSG.NEXT"].map(request));
-    // Clients append the consumer's filter.
-    subjects.push(format!("{}.>", request("CREATE")));
-    subjects.extend(acknowledgements(name));
     subjects
 }
 
@@ -233,6 +212,8 @@ mod tests {
             ("$JS.API.DIRECT.GET.BLOODRAVEN_RUNS", &[]),
             ("$JS.API.CONSUMER.CREATE.BLOODRAVEN_RUNS", &[]),
             ("$JS.API.CONSUMER.CREATE.BLOODRAVEN_RUNS.fencer", &["fencer"]),
+            ("$JS.API.CONSUMER.CREATE.BLOODRAVEN_RUNS.pager", &[]),
+            ("$JS.API.CONSUMER.MSG.NEXT.BLOODRAVEN_RUNS.pager", &[]),
             ("$JS.API.CONSUMER.DELETE.BLOODRAVEN_RUNS.fencer", &["fencer"]),
             ("$JS.ACK.BLOODRAVEN_RUNS.fencer.1.2.3.4.5", &["fencer"]),
             ("$JS.ACK._.hash.BLOODRAVEN_RUNS.fencer.1.2.3.4.5", &["fencer"]),
