@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use bloodraven_mysql::binlog::Tail;
-use bloodraven_mysql::keyring::{KEYRING_FILE, LogFile, MasterKey, unless_missing};
+use bloodraven_mysql::keyring::{KEYRING_FILE, Keyring, LogFile, MasterKey, unless_missing};
 use bloodraven_types::RunId;
 use bloodraven_types::rejoin::SavedTail;
 
@@ -41,12 +41,16 @@ impl SavedTails {
     pub(crate) fn save(&self, run_id: RunId, tail: &Tail, fence: &FenceMark) -> io::Result<SavedTail> {
         let room = (MAX_TOTAL_MIB << 20).checked_sub(tail.size());
         let room = room.ok_or_else(|| io::Error::other(format!("it is larger than {MAX_TOTAL_MIB} MiB")))?;
+        let keyring = self.keyring.as_deref().filter(|_| tail.is_encrypted);
+        let key = keyring
+            .map(|keyring| Keyring::read(keyring)?.permanent_key())
+            .transpose()?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         File::open(self.directory.join(".."))?.sync_all()?;
         self.prune(room)?;
         let path = self.directory.join(format!("{run_id}.{EXTENSION}"));
         self.link_keyring()?;
-        self.write(&path, tail.key.as_ref(), |file| tail.write_to(file))?;
+        self.write(&path, key.as_ref(), |file| tail.write_to(file))?;
         let mut saved = SavedTail::new(run_id, tail.gtids.to_string(), path.display().to_string());
         saved.server_start_time = tail.last_start;
         saved.unfenced_shutdown_time = tail.shutdown.filter(|_| fence.was_stopped_unfenced(tail));

@@ -28,6 +28,17 @@ pub fn current_key(group: &Group, site: &SiteName) -> Option<KeyNumber> {
     Some(group.added_status.encryption.get(site.as_str())?.key)
 }
 
+/// Names a site whose next pod could not start, because the Secret lacks its key.
+pub fn describe_missing_key(group: &Group) -> Option<String> {
+    let mut sites = group.added_status.encryption.iter();
+    sites.find_map(|(site, needed)| {
+        Some(format!(
+            "a new pod of \"{site}\" could not start: {}",
+            needed.problem.as_ref()?
+        ))
+    })
+}
+
 /// `status.encryption` after a sidecar's report, if that changes it.
 pub fn record_keys(group: &Group, site: &SiteName, report: Option<&NeededKey>) -> Option<BTreeMap<String, NeededKey>> {
     let mut sites = group.added_status.encryption.clone();

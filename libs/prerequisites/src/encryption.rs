@@ -1,7 +1,9 @@
-//! Lists what a server that encrypts some of its data still stores in plain text.
+//! Lists what a server that encrypts some of its data still stores in plain text, and reports missing keys.
 
+use bloodraven_failover::encryption::describe_missing_key;
 use bloodraven_failover::names::format_name_list;
 use bloodraven_types::SiteName;
+use bloodraven_types::latest::Group;
 
 use crate::facts::Server;
 use crate::finding::Finding;
@@ -14,6 +16,13 @@ const SETTINGS: [(&str, &str); 4] = [
     ("binlog_encryption", "the binary and relay logs"),
     ("default_table_encryption", "the tables of new schemas"),
 ];
+
+/// Reports a key that the sidecars no longer find in the group's Secret.
+pub(crate) fn check_keys(group: &Group) -> Option<Finding> {
+    let fix =
+        "put the original key back before a pod or a node restarts; see k8s/docs/reference/encryption.md#a-missing-key";
+    describe_missing_key(group).map(|problem| Finding::error(problem).with_fix(fix))
+}
 
 /// Returns notes, because no failover depends on encryption.
 pub(crate) fn find_needs(site: &SiteName, server: &Server) -> Vec<Need> {

@@ -95,6 +95,7 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     }
     found.extend(check_fitness(group, objects));
     found.extend(crate::backups::check_backups(group, now));
+    found.extend(crate::encryption::check_keys(group));
     found.extend(check_pods(group, objects));
     found.extend(crate::caches::check_caches(group, objects));
     found.extend(check_tolerations(group, &objects.tolerations));

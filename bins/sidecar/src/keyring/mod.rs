@@ -18,7 +18,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_mysql::keyring::{
     Component, KEYRING_FILE, KeyKind, SecretKeys, find_key_users, read_key_name, unless_missing,
 };
@@ -156,13 +156,31 @@ impl Server {
 
     /// Fails unless the Secret opens the volume.
     fn check(&self, secret: &SecretKeys) -> Result<(KeyHistory, KeyUsers)> {
-        let identity =
-            fs::read_to_string(self.data_dir.join("auto.cnf")).context("cannot read auto.cnf in the data directory")?;
-        let uuid = identity.lines().find_map(|line| line.strip_prefix("server-uuid="));
-        let server_uuid = uuid.context("auto.cnf has no server-uuid")?.trim().to_owned();
         let users = find_key_users(&self.data_dir).context("cannot read the data directory")?;
-        let history = KeyHistory::advance(KeyHistory::read(&self.data_dir)?, secret, &users, server_uuid)?;
+        let history = KeyHistory::advance(KeyHistory::read(&self.data_dir)?, secret, &users, self.server_uuid()?)?;
         Ok((history, users))
+    }
+
+    /// Creates the UUID if there is none, as after a copy of the volume. mysqld would too, but its keys are named after it.
+    fn server_uuid(&self) -> Result<String> {
+        let file = self.data_dir.join("auto.cnf");
+        let identity = unless_missing(fs::read_to_string(&file))
+            .context("cannot read auto.cnf")?
+            .unwrap_or_default();
+        let mut options = identity.lines().filter_map(|line| line.split_once('='));
+        if let Some((_, uuid)) = options.find(|(name, _)| matches!(name.trim(), "server-uuid" | "server_uuid")) {
+            return Ok(uuid.trim().to_owned());
+        }
+        ensure!(
+            self.data_dir.join("mysql.ibd").exists(),
+            "{} is not an initialized data directory",
+            self.data_dir.display()
+        );
+        let uuid = fs::read_to_string("/proc/sys/kernel/random/uuid").context("cannot get a UUID")?;
+        fs::write(&file, format!("[auto]\nserver-uuid={uuid}"))
+            .and_then(|()| fs::File::open(&file)?.sync_all())
+            .context("cannot write auto.cnf")?;
+        Ok(uuid.trim().to_owned())
     }
 
     fn write_keyring(&self, history: &KeyHistory, secret: &SecretKeys) -> Result<()> {

@@ -23,9 +23,15 @@ pub(crate) fn start(context: &Context<SidecarConfig>) -> watch::Receiver<Option<
     let Some((index, secret_dir)) = own.binlog_index.clone().zip(own.key_secret_dir.clone()) else {
         return watch::channel(None).1;
     };
-    let check = move || check(&index.with_file_name(""), &secret_dir);
+    let data_dir = index.with_file_name("");
     // A first report without a key would mean that the server is not encrypted.
-    let (report, latest) = watch::channel(check().ok());
+    let first = check(&data_dir, &secret_dir).ok().or_else(|| {
+        let mut unconfirmed = KeyHistory::read(&data_dir).ok()??.current;
+        unconfirmed.incomplete = true;
+        Some(unconfirmed)
+    });
+    let (report, latest) = watch::channel(first);
+    let check = move || check(&data_dir, &secret_dir);
     context.tasks.spawn_loop("needed-key", async move {
         let mut had_error = false;
         while cancel.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {

@@ -23,7 +23,7 @@ use crate::planned::follow_up;
 use crate::status::{blocked_commits, late_loss, readiness};
 use crate::step::{Step, Verdict, Write};
 use crate::view::primary;
-use crate::{archiver, cache_topology, durability, lineage};
+use crate::{archiver, cache_topology, durability, encryption, lineage};
 
 /// An emergency failover that has waited this long is considered stuck. Shorter waits are normal.
 const EMERGENCY_STUCK_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(3);
@@ -316,6 +316,7 @@ fn degraded_condition(group: &Group) -> ConditionState {
             let (reason, what) = replica_problem(site, limit)?;
             Some(is(reason, format!("\"{}\" {what}", spec.name)))
         })
+        .or_else(|| encryption::describe_missing_key(group).map(|message| is("EncryptionKeyMissing", message)))
         .unwrap_or(ConditionState {
             holds: false,
             reason: "Healthy",

@@ -3,7 +3,7 @@
 use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{Condition, SpecProblem};
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, KeyNumber, NeededKey};
 use bloodraven_types::{Phase, SiteState, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
@@ -106,6 +106,15 @@ fn each_problem_has_its_reason() {
             "a lagging replica",
             |group| groups::status_of(group, PDX).seconds_behind_source = Some(301),
             ["True", "True", "ReplicationLagging"],
+        ),
+        (
+            "a key that is missing from the Secret",
+            |group| {
+                let mut needed = NeededKey::new(KeyNumber(1), String::new());
+                needed.problem = Some("the Secret lacks key-1".to_owned());
+                group.added_status.encryption.insert(PDX.to_owned(), needed);
+            },
+            ["True", "True", "EncryptionKeyMissing"],
         ),
     ];
     for (what, change, [ready, degraded, expected_reason]) in cases {

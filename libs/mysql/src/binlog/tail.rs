@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::contain_library_panic;
 use super::transactions::has_checksums;
-use crate::keyring::{LogFile, MasterKey};
+use crate::keyring::LogFile;
 
 const MAGIC: [u8; 4] = *b"\xfebin";
 const HEADER_BYTES: u32 = 19;
@@ -61,8 +61,8 @@ pub struct Tail {
     pub shutdown: Option<Timestamp>,
     /// Absent unless crash recovery could roll all of them back.
     pub cut: Option<Cut>,
-    /// The key of the newest encrypted log among them, which a copy should have too.
-    pub key: Option<MasterKey>,
+    /// Whether one of their logs is encrypted, so that a copy should be too.
+    pub is_encrypted: bool,
     keyring: Option<PathBuf>,
     /// Each file's format description and its events of the tail, newest file first.
     parts: Vec<(PathBuf, [Range<u64>; 2])>,
@@ -149,7 +149,7 @@ impl Tail {
             let found = tail.scan(&mut log, history)?;
             if let Some(offset) = found.start {
                 let file = log.reader.get_ref().get_ref();
-                tail.key = tail.key.or_else(|| file.key().cloned());
+                tail.is_encrypted |= file.offset() > 0;
                 // A rotation waits for the commits of the previous file, so only the last one has prepared transactions.
                 tail.cut = (age == 0 && log.is_in_use && !found.is_irreversible).then(|| Cut {
                     name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),

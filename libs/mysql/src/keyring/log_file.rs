@@ -35,7 +35,6 @@ pub struct LogFile {
 }
 
 struct Cipher {
-    master: MasterKey,
     key: EncryptingKey,
     nonce: u64,
 }
@@ -63,7 +62,7 @@ impl<'a> Header<'a> {
 }
 
 impl Cipher {
-    fn new(master: MasterKey, mut header: Header<'_>) -> Result<Box<Self>, Unspecified> {
+    fn new(master: &MasterKey, mut header: Header<'_>) -> Result<Box<Self>, Unspecified> {
         let wrapping = DecryptingKey::cbc(UnboundCipherKey::new(&AES_256, &master.value)?)?;
         let hash = digest(
             &SHA512,
@@ -71,7 +70,6 @@ impl Cipher {
         );
         let (key, rest) = hash.as_ref().split_at(32);
         Ok(Box::new(Self {
-            master,
             key: EncryptingKey::ctr(UnboundCipherKey::new(&AES_256, key)?)?,
             nonce: u64::from_be_bytes(*rest.first_chunk().ok_or(Unspecified)?),
         }))
@@ -101,7 +99,7 @@ impl LogFile {
             let keyring = keyring.ok_or_else(|| io::Error::other("the log is encrypted; set sidecar.keyring-file"))?;
             let header =
                 Header::parse(&start).ok_or_else(|| io::Error::other("the encrypted log has no valid header"))?;
-            Some(Cipher::new(Keyring::read(keyring)?.get(header.key_name)?, header).map_err(invalid_key)?)
+            Some(Cipher::new(&Keyring::read(keyring)?.get(header.key_name)?, header).map_err(invalid_key)?)
         } else {
             None
         };
@@ -150,7 +148,7 @@ impl LogFile {
             .concat();
             bytes.resize(HEADER_BYTES as usize, 0);
             file.write_all(&bytes)?;
-            cipher = Some(Cipher::new(key.clone(), header).map_err(invalid_key)?);
+            cipher = Some(Cipher::new(key, header).map_err(invalid_key)?);
         }
         Ok(Self {
             file,
@@ -165,11 +163,6 @@ impl LogFile {
     /// As [`Self::create`].
     pub fn temporary(file: File) -> io::Result<Self> {
         Self::create(file, Some(&MasterKey::generate("temporary")?))
-    }
-
-    /// The master key, if the file is encrypted.
-    pub fn key(&self) -> Option<&MasterKey> {
-        self.cipher.as_ref().map(|cipher| &cipher.master)
     }
 
     /// Where the content begins in the file.

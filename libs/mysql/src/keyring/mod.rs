@@ -98,6 +98,33 @@ impl Keyring {
         key.ok_or_else(|| io::Error::other(format!("the keyring lacks the key {name:?}")))
     }
 
+    /// The key for a file that must outlast a rotation. MySQL deletes a binary log key when it is replaced, but never one of
+    /// InnoDB's.
+    ///
+    /// # Errors
+    /// If InnoDB has no key yet.
+    pub fn permanent_key(&self) -> io::Result<MasterKey> {
+        let number = |key: &MasterKey| {
+            key.name
+                .strip_prefix(usage::INNODB_KEY_PREFIX)?
+                .rsplit('-')
+                .next()?
+                .parse::<u32>()
+                .ok()
+        };
+        let newest = self
+            .0
+            .values()
+            .filter(|key| number(key).is_some())
+            .max_by_key(|key| number(key));
+        newest.cloned().ok_or_else(|| {
+            io::Error::other(
+                "the keyring has only binary log keys, which a rotation deletes; once every site has a keyring, run ALTER INSTANCE \
+                 ROTATE INNODB MASTER KEY on the primary",
+            )
+        })
+    }
+
     /// Adds or replaces a key.
     pub fn insert(&mut self, key: MasterKey) {
         self.0.insert(key.name.clone(), key);
@@ -127,4 +154,25 @@ fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|_| io::Error::other("cannot get a random number"))?;
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file that must outlast rotations gets InnoDB's newest key, and never a binary log key.
+    #[test]
+    fn only_innodb_keys_are_permanent() {
+        let mut keyring = Keyring::default();
+        keyring.insert(MasterKey::generate("MySQLReplicationKey_a-1_30").unwrap());
+        assert!(
+            keyring
+                .permanent_key()
+                .is_err_and(|error| error.to_string().contains("ROTATE INNODB"))
+        );
+        for name in ["INNODBKey-a-1-10", "INNODBKey-a-1-9"] {
+            keyring.insert(MasterKey::generate(name).unwrap());
+        }
+        assert_eq!(keyring.permanent_key().unwrap().name, "INNODBKey-a-1-10");
+    }
 }

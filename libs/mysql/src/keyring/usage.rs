@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use super::log_file::{HEADER_BYTES, Header};
 use super::unless_missing;
 
+pub(super) const INNODB_KEY_PREFIX: &str = "INNODBKey-";
 pub(super) const LOG_KEY_PREFIX: &str = "MySQLReplicationKey_";
 /// Precedes the key's number and the server's UUID in the first page of an InnoDB file.
 const INNODB_MAGIC: &[u8] = b"lCC";
@@ -38,7 +39,7 @@ pub struct KeyName {
 impl fmt::Display for KeyName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            KeyKind::InnoDb => write!(f, "INNODBKey-{}-{}", self.server_uuid, self.number),
+            KeyKind::InnoDb => write!(f, "{INNODB_KEY_PREFIX}{}-{}", self.server_uuid, self.number),
             KeyKind::Log => write!(f, "{LOG_KEY_PREFIX}{}_{}", self.server_uuid, self.number),
         }
     }

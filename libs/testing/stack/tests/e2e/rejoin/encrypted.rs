@@ -3,7 +3,7 @@
 use bloodraven_stack::lab::find_files_with;
 
 use super::*;
-use crate::support::{executed_gtids, wait_for_event};
+use crate::support::{executed_gtids, plugin, wait_for_event};
 
 async fn wait_for_key(stack: &Stack, site: &str, number: u32) -> TestResult {
     let has_key = |group: &Group| {
@@ -98,7 +98,13 @@ async fn an_encrypted_site_is_rewound_and_rotated() -> TestResult {
     assert_eq!(executed_gtids(&stack, IAD).await?, before);
     wait_for_key(&stack, IAD, 2).await?;
     wait_for_event(&stack, "EncryptionKeyMissing", "lacks key-1").await?;
+    let (code, findings) = plugin(&stack, &["doctor", "orders"]).await?;
+    assert!(code != Some(0) && findings.contains("lacks key-1"), "{findings}");
     assert!(print_saved_tail(&stack, IAD).await?.contains("secret-row-2"));
+    // A power loss can empty this file while a rewind replaces it.
+    std::fs::write(stack.lab().site(IAD)?.data_dir.join("auto.cnf"), "")?;
+    replace_pod(&stack, IAD).await?;
+    as_root(&stack, IAD, &["SELECT * FROM app.cards"]).await?;
 
     let refusal = replace_pod(&stack, ORD)
         .await
