@@ -1116,6 +1116,38 @@ spec:
                     - step
                     type: object
                 type: object
+              cacheSnapshot:
+                description: The cache master's snapshot in the latest snapshot upgrade.
+                properties:
+                  epoch:
+                    description: The epoch of the upgrade's claim. The entry has no effect under any other claim.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  keys:
+                    description: The number of keys, once they are saved.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  problem:
+                    description: The cause of a failure.
+                    type: string
+                  replicationID:
+                    description: The replication ID of the master that is saved.
+                    type: string
+                  state:
+                    description: How far the master has come.
+                    enum:
+                    - Saving
+                    - Saved
+                    - Loaded
+                    - Failed
+                    type: string
+                required:
+                - epoch
+                - replicationID
+                - state
+                type: object
               claim:
                 description: "The claim: the exclusive right to change site roles, and its epoch."
                 properties:

@@ -3,7 +3,7 @@
 use anyhow::{Context, anyhow, bail};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
 use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{AddedEventReason, Group};
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::Event as KubeEvent;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
@@ -205,6 +205,36 @@ impl Server {
                 reason: event.reason.unwrap_or_default(),
                 message: event.message.unwrap_or_default(),
             }))
+    }
+
+    /// Creates an Event about the group.
+    pub(crate) async fn emit_event(
+        &self,
+        group: &Group,
+        reason: AddedEventReason,
+        message: &str,
+    ) -> anyhow::Result<()> {
+        let (resource, now) = (resource(), crate::clock::now().whole_seconds());
+        let event = serde_json::from_value(serde_json::json!({
+            "metadata": { "generateName": format!("{}.", group.key.name) },
+            "involvedObject": {
+                "apiVersion": resource.api_version,
+                "kind": resource.kind,
+                "namespace": self.namespace,
+                "name": group.key.name,
+                "uid": group.uid,
+            },
+            "source": { "component": "kubectl-bloodraven" },
+            "type": if reason.is_warning() { "Warning" } else { "Normal" },
+            "reason": reason.as_str(),
+            "message": message,
+            "firstTimestamp": now,
+            "lastTimestamp": now,
+            "count": 1,
+        }))?;
+        let api: Api<KubeEvent> = Api::namespaced(self.client.clone(), &self.namespace);
+        api.create(&kube::api::PostParams::default(), &event).await?;
+        Ok(())
     }
 
     /// The client.

@@ -313,6 +313,10 @@ pub(crate) struct Rollout {
     /// List the outdated pods and the next step, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Restart the cache master from a snapshot and then its replicas, for versions that cannot replicate to each other.
+    /// Clients have no cache meanwhile.
+    #[arg(long)]
+    pub(crate) cache_snapshot: bool,
     /// Maximum time for one step, such as a restart and the catch-up that follows it.
     #[arg(long, value_parser = parse_duration, default_value = "10m")]
     pub(crate) timeout: Duration,

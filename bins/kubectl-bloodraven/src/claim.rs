@@ -76,6 +76,27 @@ pub(crate) async fn acquire(
     anyhow::bail!("not claimed: {CONFLICT_MESSAGE}")
 }
 
+/// Renews the claim, and returns the group as it was before the write. `None` if the claimant has lost the claim.
+pub(crate) async fn renew(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<Option<Group>> {
+    for _ in 0..MAX_ATTEMPTS {
+        let group = server.group(name).await?;
+        let Some(taken) = claimant::take(&group, claimant, clock::now())
+            .ok()
+            .filter(|taken| taken.renewed)
+        else {
+            return Ok(None);
+        };
+        if server
+            .write_claim(&group, &taken.status.claim.unwrap_or_default())
+            .await?
+            == WriteOutcome::Done
+        {
+            return Ok(Some(group));
+        }
+    }
+    anyhow::bail!("the claim was not renewed: {CONFLICT_MESSAGE}")
+}
+
 /// Releases the claim if the owner holds it.
 pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Result<u8> {
     let kind = options.kind.to_claim_kind();

@@ -231,7 +231,7 @@ async fn site_pods(
 
 /// For each site whose cache flags are visible in its pod, whether they protect the cache from a restarted master.
 /// Adds the cache pods' tolerations to `tolerations`.
-async fn protected_caches(
+pub(crate) async fn protected_caches(
     server: &Server,
     group: &Group,
     tolerations: &mut Vec<PodTolerations>,

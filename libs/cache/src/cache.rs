@@ -1,12 +1,14 @@
 //! The implementation of the `Cache` port for real servers.
 
+use std::time::Duration;
+
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTakeover, ConfirmedTakeover, TakeoverError};
 use bloodraven_types::cache::{CacheEngine, CacheReport};
 use redis::{Pipeline, cmd};
 
 use crate::connections::{Connection, Connections};
 use crate::options::{CacheOptions, CachePasswords};
-use crate::{clients, observe, replication_user, sample, takeover};
+use crate::{clients, observe, replication_user, sample, snapshot, takeover};
 
 /// Cache servers over the Redis protocol. Clones share connections and passwords.
 #[derive(Clone)]
@@ -136,6 +138,32 @@ impl Cache for RedisCache {
             // These engines buffer replies, so no client can block their failover.
             CacheEngine::Valkey | CacheEngine::Redis => Ok(0),
         };
+        self.release_connection(connection, answer)
+    }
+
+    async fn pause_writes(&self, at: &CacheAddress, duration: Duration) -> Result<(), CacheError> {
+        let mut connection = self.connections.take(at).await?;
+        let mut command = cmd("CLIENT");
+        command.arg("PAUSE").arg(duration.as_millis().to_string()).arg("WRITE");
+        let answer = connection.query(&command, "CLIENT PAUSE").await;
+        self.release_connection(connection, answer).map(drop)
+    }
+
+    async fn resume_writes(&self, at: &CacheAddress) -> Result<(), CacheError> {
+        let mut connection = self.connections.take(at).await?;
+        let answer = connection.query(cmd("CLIENT").arg("UNPAUSE"), "CLIENT UNPAUSE").await;
+        self.release_connection(connection, answer).map(drop)
+    }
+
+    async fn start_save(&self, at: &CacheAddress) -> Result<bool, CacheError> {
+        let mut connection = self.connections.take(at).await?;
+        let answer = snapshot::start(&mut connection).await;
+        self.release_connection(connection, answer)
+    }
+
+    async fn save_result(&self, at: &CacheAddress) -> Result<Option<bool>, CacheError> {
+        let mut connection = self.connections.take(at).await?;
+        let answer = snapshot::result(&mut connection).await;
         self.release_connection(connection, answer)
     }
 }

@@ -19,6 +19,7 @@ mod observe;
 mod options;
 mod replication_user;
 mod sample;
+mod snapshot;
 mod takeover;
 
 pub use cache::RedisCache;

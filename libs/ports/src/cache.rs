@@ -172,6 +172,22 @@ pub trait Cache: Clone + Send + Sync + 'static {
 
     /// Disconnects the clients that would block a takeover because they do not read their replies. Returns how many.
     fn disconnect_stalled_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
+
+    /// Makes clients' writes wait for at least this long from now. Reads continue.
+    fn pause_writes(
+        &self,
+        at: &CacheAddress,
+        duration: Duration,
+    ) -> impl Future<Output = Result<(), CacheError>> + Send;
+
+    /// Ends a pause early.
+    fn resume_writes(&self, at: &CacheAddress) -> impl Future<Output = Result<(), CacheError>> + Send;
+
+    /// Starts to write a snapshot in the background. Returns false if the server is still busy with an earlier one.
+    fn start_save(&self, at: &CacheAddress) -> impl Future<Output = Result<bool, CacheError>> + Send;
+
+    /// Whether the last background snapshot was written. `None` while it is in progress.
+    fn save_result(&self, at: &CacheAddress) -> impl Future<Output = Result<Option<bool>, CacheError>> + Send;
 }
 
 impl CacheAddress {

@@ -22,6 +22,19 @@ pub(super) const SETTINGS_REJECTION: &str = "mysqld did not start with the new s
 /// The chart's volume of the Secret with the encryption keys.
 const KEY_VOLUME: &str = "bloodraven-keys";
 
+/// The reasons of a waiting container or of a pod's condition that a healthy start does not pass through.
+const START_PROBLEMS: [&str; 9] = [
+    "CrashLoopBackOff",
+    "CreateContainerConfigError",
+    "CreateContainerError",
+    "ErrImageNeverPull",
+    "ErrImagePull",
+    "ImagePullBackOff",
+    "InvalidImageName",
+    "RunContainerError",
+    "Unschedulable",
+];
+
 /// What a pod runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Workload {
@@ -41,6 +54,8 @@ pub(super) struct Member {
     pub(super) is_outdated: bool,
     /// Whether mysqld did not start with the pod's settings. The server may be healthy with its previous ones.
     pub(super) has_rejected_settings: bool,
+    /// Why the pod cannot be scheduled, or one of its containers does not run.
+    pub(super) start_problem: Option<String>,
     /// The Secret from which the next pod builds its keyring.
     pub(super) key_secret: Option<String>,
     /// The newest key that this pod has.
@@ -105,6 +120,7 @@ pub(super) fn find(group: &Group, sets: &[DynamicObject], pods: &[DynamicObject]
                 is_ready: pod.is_some_and(is_ready),
                 is_outdated: pod.is_some() && labels.get("controller-revision-hash").map(String::as_str) != revision,
                 has_rejected_settings: pod.is_some_and(has_rejected_settings),
+                start_problem: pod.and_then(start_problem),
                 key_secret: key_secret(set),
                 key: pod.and_then(staged_key),
                 next_key: None,
@@ -143,6 +159,18 @@ fn has_rejected_settings(pod: &DynamicObject) -> bool {
     items(&pod.data, "/status/containerStatuses")
         .filter_map(|container| container.pointer("/lastState/terminated/message")?.as_str())
         .any(|message| message.trim() == SETTINGS_REJECTION)
+}
+
+fn start_problem(pod: &DynamicObject) -> Option<String> {
+    let containers =
+        items(&pod.data, "/status/initContainerStatuses").chain(items(&pod.data, "/status/containerStatuses"));
+    let mut reasons = containers
+        .filter_map(|container| container.pointer("/state/waiting/reason"))
+        .chain(items(&pod.data, "/status/conditions").filter_map(|condition| condition.get("reason")))
+        .filter_map(Value::as_str);
+    reasons
+        .find(|reason| START_PROBLEMS.contains(reason))
+        .map(str::to_owned)
 }
 
 fn key_secret(set: &DynamicObject) -> Option<String> {

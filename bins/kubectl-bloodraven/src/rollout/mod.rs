@@ -3,8 +3,9 @@
 //!
 //! The claim is held only from the last check of a pod until its deletion is accepted. That excludes failovers,
 //! deployments and other rollouts at the moment of the decision, and leaves emergency failover on while the pod
-//! restarts.
+//! restarts. Only a snapshot upgrade of the caches holds it for longer, and an emergency failover takes it from that.
 
+mod cache_upgrade;
 mod keys;
 mod members;
 mod plan;
@@ -17,11 +18,12 @@ use bloodraven_failover::cache_topology::vacate_request;
 use bloodraven_failover::encryption::rotation_mark;
 use bloodraven_failover::ownership::claimant::Claimant;
 use bloodraven_types::annotation::{ROTATING_KEYRING, VACATE_CACHE};
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{AddedEventReason, Group};
 use bloodraven_types::{ConfigDuration, SiteName, SiteState};
 
+use self::cache_upgrade::Outcome;
 use self::members::{Member, Workload};
-use self::plan::{Step, VACATE_PERIOD, is_left_out, next_step};
+use self::plan::{Step, VACATE_PERIOD, controller_time, is_left_out, next_step};
 use crate::api::{Server, WriteOutcome};
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
@@ -59,7 +61,7 @@ pub(crate) async fn run(server: &Server, options: &Rollout) -> anyhow::Result<u8
             &server.missing_group_message(&options.group).await,
         ));
     }
-    let first = Snapshot::read(server, &options.group).await?;
+    let first = Snapshot::read(server, options).await?;
     if first.members.is_empty() {
         let problem = format!(
             "no StatefulSet in namespace {} has pods of {}; check spec.sites[].podSelector",
@@ -85,14 +87,31 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
     let mut proposal: Option<Proposal> = None;
     let mut last_reason = String::new();
     loop {
-        let snapshot = Snapshot::read(server, &options.group).await?;
+        let snapshot = Snapshot::read(server, options).await?;
         let earlier = proposal.take().filter(|earlier| earlier.snapshot.step == snapshot.step);
         let is_confirmed = earlier
             .as_ref()
             .is_some_and(|earlier| earlier.is_confirmed_by(&snapshot));
         let wait_reason = match &snapshot.step {
             Step::Wait(reason) => Some(reason.clone()),
-            Step::Restart(_) | Step::FailOver { .. } | Step::MoveCache(_) | Step::Refuse(_) | Step::Done
+            Step::Defer(reason) => {
+                if *reason != last_reason {
+                    emit_event(
+                        server,
+                        &snapshot.group,
+                        AddedEventReason::DragonflyUpgradeDeferred,
+                        reason,
+                    )
+                    .await;
+                }
+                Some(reason.clone())
+            }
+            Step::Restart(_)
+            | Step::FailOver { .. }
+            | Step::MoveCache(_)
+            | Step::UpgradeCaches(_)
+            | Step::Refuse(_)
+            | Step::Done
                 if !is_confirmed =>
             {
                 Some("the topology manager has not reported new probes of all sites".to_owned())
@@ -108,17 +127,25 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
             }
             // A request is no progress, or its renewals would keep the step from timing out.
             Step::MoveCache(site) => {
-                let request = vacate_request(site, clock::now().after(VACATE_PERIOD));
+                let request = vacate_request(
+                    site,
+                    controller_time(&snapshot.group, clock::now()).after(VACATE_PERIOD),
+                );
                 server.annotate(&snapshot.group, VACATE_CACHE, Some(&request)).await?;
                 Some(snapshot.step.to_string())
             }
-            Step::Restart(member) => restart(server, &options.group, member).await?,
+            Step::Restart(member) => restart(server, options, member).await?,
+            Step::UpgradeCaches(master) => match Box::pin(cache_upgrade::run(server, options, master, start)).await? {
+                Outcome::Completed => None,
+                Outcome::Postponed(reason) => Some(reason),
+                Outcome::Failed(problem) => return Ok(report_stop(exit::NOT_STARTED, &problem)),
+            },
             Step::FailOver { source, target } => {
                 print_progress(start, &snapshot.step.to_string());
                 match promote::run(server, &promotion(options, source, target)).await? {
                     exit::SUCCESS => None,
                     // Another request came first. After a refusal or a cancellation the step would be the same.
-                    exit::NOT_STARTED if Snapshot::read(server, &options.group).await?.step != snapshot.step => {
+                    exit::NOT_STARTED if Snapshot::read(server, options).await?.step != snapshot.step => {
                         Some("another failover came first".to_owned())
                     }
                     code => return Ok(report_stop(code, "the failover did not succeed")),
@@ -142,7 +169,7 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
             return Ok(report_stop(exit::NOT_STARTED, &problem));
         }
         // Every step waits briefly for its confirmation, which is not worth a line.
-        if reason != last_reason && (is_confirmed || matches!(snapshot.step, Step::Wait(_))) {
+        if reason != last_reason && (is_confirmed || matches!(snapshot.step, Step::Wait(_) | Step::Defer(_))) {
             print_progress(start, &format!("waiting: {reason}"));
             last_reason = reason;
         }
@@ -186,20 +213,31 @@ async fn is_from_chart(server: &Server, members: &[Member]) -> bool {
     servers.all(|member| sets.iter().any(|set| set.owns_pod(&member.pod) && set.is_from_chart()))
 }
 
-/// Deletes the pod under the claim. Returns the reason if it was not deleted.
-async fn restart(server: &Server, name: &str, member: &Member) -> anyhow::Result<Option<String>> {
-    // The owner is unique, because two rollouts with the same owner would share the claim.
-    let claimant = Claimant {
-        kind: Kind::Update.to_claim_kind(),
+/// The owner is unique, because two rollouts with the same owner would share the claim.
+fn claimant(kind: Kind, site: Option<SiteName>) -> Claimant {
+    Claimant {
+        kind: kind.to_claim_kind(),
         owner: format!("rollout-{}-{}", std::process::id(), clock::now().to_compact_string()),
-        site: None,
+        site,
         ttl: Some(CLAIM_TTL),
-    };
+    }
+}
+
+/// An Event only informs, so the rollout continues without it.
+async fn emit_event(server: &Server, group: &Group, reason: AddedEventReason, message: &str) {
+    if let Err(error) = server.emit_event(group, reason, message).await {
+        eprintln!("warning: the Event {} was not created: {error}", reason.as_str());
+    }
+}
+
+/// Deletes the pod under the claim. Returns the reason if it was not deleted.
+async fn restart(server: &Server, options: &Rollout, member: &Member) -> anyhow::Result<Option<String>> {
+    let (name, claimant) = (&options.group, claimant(Kind::Update, None));
     if let Err(refusal) = claim::acquire(server, name, Kind::Update, &claimant).await? {
         return Ok(Some(refusal.to_string()));
     }
     let deletion = async {
-        let Snapshot { group, step, .. } = Snapshot::read(server, name).await?;
+        let Snapshot { group, step, .. } = Snapshot::read(server, options).await?;
         let mark = member.next_key.map(|key| rotation_mark(&member.site, key));
         if step != Step::Restart(member.clone())
             || mark.is_some()
@@ -236,14 +274,15 @@ fn report_stop(code: u8, problem: &str) -> u8 {
 }
 
 impl Snapshot {
-    async fn read(server: &Server, name: &str) -> anyhow::Result<Self> {
-        let mut group = server.group(name).await?;
+    async fn read(server: &Server, options: &Rollout) -> anyhow::Result<Self> {
+        let mut group = server.group(&options.group).await?;
         group.holds = server.active_holds(&group).await?;
         let has_rotation_mark = group.annotations.remove(ROTATING_KEYRING).is_some();
         let mut members = members::list(server, &group).await?;
         let secrets = keys::read_secrets(server, &members).await?;
-        let step =
-            keys::compare(&group, &mut members, &secrets).unwrap_or_else(|| next_step(&group, &members, clock::now()));
+        let step = keys::compare(&group, &mut members, &secrets)
+            .or_else(|| cache_upgrade::plan::first_step(&group, &members).filter(|_| options.cache_snapshot))
+            .unwrap_or_else(|| next_step(&group, &members, clock::now()));
         Ok(Self {
             group,
             members,

@@ -12,7 +12,7 @@ use bloodraven_failover::status::availability::{is_caught_up, ranked_candidates,
 use bloodraven_failover::view::primary;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::cache::CachePhase;
+use bloodraven_types::cache::{CachePhase, CacheSiteStatus};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::latest::Group;
 use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
@@ -34,6 +34,10 @@ pub(super) enum Step {
     FailOver { source: SiteName, target: SiteName },
     /// Ask for the cache master alone to leave this site.
     MoveCache(SiteName),
+    /// Restart this cache master from a snapshot, and then its replicas.
+    UpgradeCaches(Member),
+    /// The snapshot upgrade waits for this run or hold.
+    Defer(String),
     /// The rollout cannot continue until an administrator acts.
     Refuse(String),
     /// Every pod is up to date and healthy, except those of paused sites.
@@ -43,7 +47,7 @@ pub(super) enum Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Wait(reason) => write!(f, "waiting: {reason}"),
+            Self::Wait(reason) | Self::Defer(reason) => write!(f, "waiting: {reason}"),
             Self::Restart(
                 member @ Member {
                     next_key: Some(key), ..
@@ -52,6 +56,7 @@ impl fmt::Display for Step {
             Self::Restart(member) => write!(f, "restarting {member}"),
             Self::FailOver { source, target } => write!(f, "failing over from {source} to {target}"),
             Self::MoveCache(site) => write!(f, "moving the cache master away from {site}"),
+            Self::UpgradeCaches(master) => write!(f, "upgrading the caches from a snapshot of {master}"),
             Self::Refuse(reason) => write!(f, "refused: {reason}"),
             Self::Done => f.write_str("the rollout is complete"),
         }
@@ -87,6 +92,17 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
         })
     };
     let outdated = || members.iter().copied().filter(|member| member.is_outdated);
+    // After an interrupted snapshot upgrade, no old cache may be able to replicate from the master.
+    let trails_master = |member: &Member| {
+        let is_master = |other: &&Member| other.workload == Workload::Cache && Some(&other.site) == cache_master;
+        let mut same_pod = members.iter().filter(|other| other.pod == member.pod);
+        same_pod.all(|other| other.workload == Workload::Cache)
+            && members
+                .iter()
+                .copied()
+                .filter(is_master)
+                .any(|master| !master.is_outdated)
+    };
 
     let mut current = members.iter().filter(|member| !member.is_outdated);
     if let Some(Member { pod, .. }) = current.clone().find(|member| member.has_rejected_settings) {
@@ -113,7 +129,9 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
         .collect();
     if let Some((_, problem)) = broken.first() {
         let mut members = broken.iter().map(|(member, _)| *member);
-        let member = members.find(|member| !accepts_writes(member) && (broken.len() == 1 || is_down(group, member)));
+        let member = members.find(|member| {
+            !accepts_writes(member) && (broken.len() == 1 || is_down(group, member) || trails_master(member))
+        });
         return match member.filter(|_| reclone::active_reclone(group).is_none()) {
             Some(member) => restart(group, member),
             None => Step::Wait(problem.clone()),
@@ -136,7 +154,7 @@ pub(super) fn is_left_out(group: &Group, site: &SiteName) -> bool {
 }
 
 /// Returns the primary if no failover is requested or in progress.
-fn settled_primary(group: &Group) -> Result<&SiteName, Step> {
+pub(super) fn settled_primary(group: &Group) -> Result<&SiteName, Step> {
     let wait = |reason: &str| Step::Wait(reason.to_owned());
     match claim::holder(group) {
         Claim::Held { run_id } => return Err(Step::Refuse(claim::describe_hold(run_id))),
@@ -161,13 +179,33 @@ fn problem(group: &Group, member: &Member) -> Option<String> {
     }
     let reported = match member.workload {
         Workload::Mysql => mysql_problem(group, site).or_else(|| sidecar_problem(group, member)),
-        Workload::Cache => {
-            let mut caches = group.status.dragonfly.iter().flat_map(|cache| &cache.sites);
-            let is_ready = caches.any(|cache| cache.name == site.as_str() && cache.ready);
-            (!is_ready).then(|| format!("the cache of {site} is not in sync"))
-        }
+        Workload::Cache => cache_problem(group, site),
     };
     reported.or_else(|| (!member.is_ready).then(|| format!("{member} is not ready")))
+}
+
+/// What the dragonfly promoter reports about the site's cache.
+pub(super) fn cache_status<'a>(group: &'a Group, site: &SiteName) -> Option<&'a CacheSiteStatus> {
+    let caches = group.status.dragonfly.as_deref()?;
+    caches.sites.iter().find(|cache| cache.name == site.as_str())
+}
+
+fn cache_problem(group: &Group, site: &SiteName) -> Option<String> {
+    if cache_status(group, site).is_some_and(|cache| cache.ready) {
+        return None;
+    }
+    let version = |site: &SiteName| cache_status(group, site)?.version.as_ref();
+    let master = group
+        .status
+        .dragonfly
+        .as_deref()
+        .and_then(|caches| caches.active_site.as_ref());
+    Some(match version(site).zip(master.and_then(version)) {
+        Some((own, masters)) if own != masters => format!(
+            "the cache of {site} is not in sync; if {own} cannot replicate from {masters}, use --cache-snapshot"
+        ),
+        Some(_) | None => format!("the cache of {site} is not in sync"),
+    })
 }
 
 fn mysql_problem(group: &Group, site: &SiteName) -> Option<String> {
@@ -241,8 +279,14 @@ fn move_cache(group: &Group, site: &SiteName, now: Timestamp) -> Step {
     if let Some(holding) = hold::summarize_holds(group) {
         return Step::Wait(holding.detail);
     }
-    if !is_vacated(group, site, now.after(VACATE_PERIOD / 2)) {
+    if !is_vacated(group, site, controller_time(group, now).after(VACATE_PERIOD / 2)) {
         return Step::MoveCache(site.clone());
     }
     Step::Wait(format!("no other candidate's cache has taken over from {site} yet"))
+}
+
+/// The time of the latest probe. The controllers judge a request's expiry, and this machine's clock may differ from theirs.
+pub(super) fn controller_time(group: &Group, now: Timestamp) -> Timestamp {
+    let probes = group.status.sites.iter().filter_map(|site| site.last_seen);
+    probes.max().unwrap_or(now)
 }

@@ -1,5 +1,6 @@
 //! Tests of how a rollout finds its pods and chooses its steps.
 
+mod cache_upgrade;
 mod keys;
 
 use std::time::Duration;
@@ -54,6 +55,7 @@ fn member(site: &str, pod: &str, is_outdated: bool) -> Member {
         is_ready: true,
         is_outdated,
         has_rejected_settings: false,
+        start_problem: None,
         key_secret: None,
         key: None,
         next_key: None,

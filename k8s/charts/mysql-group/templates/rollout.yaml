@@ -13,7 +13,8 @@ rules:
     verbs: [get, list, watch, patch]
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
-  - {apiGroups: [""], resources: [pods, events], verbs: [list]}
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [events], verbs: [list, create]}
   {{- with (.Values.encryption).keySecret }}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ . | quote }}], verbs: [get]}
   {{- end }}

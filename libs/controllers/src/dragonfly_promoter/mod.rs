@@ -11,6 +11,7 @@ mod check;
 mod failure;
 mod gate;
 mod promotion;
+mod snapshot;
 mod sync;
 mod takeover;
 mod topology;

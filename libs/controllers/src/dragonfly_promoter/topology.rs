@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::CacheContext;
 use super::cache_probes::{MasterPods, add_pod_details, compare_restarted_master, probe_caches, protect_replicas};
 use super::promotion::promote;
+use super::snapshot;
 use crate::common::watched_groups::GroupWatchEvent;
 
 /// How often unchanged labels are verified.
@@ -82,7 +83,10 @@ pub async fn run_cache_reconciler<K: Cache, L: CachePublication, P: Ports, F: Fu
             password_due = now + PASSWORD_REFRESH_INTERVAL;
             read_password(Arc::clone(&group)).await;
         }
+        let saved = Box::pin(snapshot::save_and_hold(&ctx, &latest)).await;
+        let group = Arc::clone(&latest.borrow());
         let mut outcome = Box::pin(reconciler.reconcile(&ctx, &group)).await;
+        outcome.errors.extend(saved.err().map(|error| error.to_string()));
         report(&group, &outcome);
         // Clients have no cache between a promotion and the pass that labels the new master.
         for _ in 0..=group.spec.sites.len() {
@@ -142,6 +146,7 @@ impl CacheReconciler {
         let are_labels_due = labels(plan).is_some_and(|labels| self.are_labels_due(&labels, now));
         plan.action.is_none()
             && plan.events.is_empty()
+            && plan.snapshot.is_none()
             && plan.disconnect_sites.is_empty()
             && !are_labels_due
             && !self.is_write_due(group, &plan.status)
@@ -168,6 +173,13 @@ impl CacheReconciler {
         outcome: &mut PassReport,
     ) {
         let store = &ctx.ctx.store;
+        // The new status no longer shows that the master has restarted, so the verdict must not be written later.
+        if let Some(verdict) = &plan.snapshot {
+            match snapshot::record(ctx, group, verdict, Some(&plan.status)).await {
+                Ok(()) => self.written = Some(plan.status.clone()),
+                Err(error) => return outcome.errors.push(error.to_string()),
+            }
+        }
         for (reason, message) in &plan.events {
             store.emit_event(group, *reason, message).await;
         }
@@ -266,6 +278,7 @@ fn has_same_plan_inputs(one: &Group, other: &Group) -> bool {
         && claim::holder(one) == claim::holder(other)
         && one.status.active_site == other.status.active_site
         && one.status.dragonfly == other.status.dragonfly
+        && one.added_status.cache_snapshot == other.added_status.cache_snapshot
 }
 
 /// Makes a cache a replica of the master, unless it has become one since it was read. The caller holds the gate.

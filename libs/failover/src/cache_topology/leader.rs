@@ -176,9 +176,11 @@ fn is_more_complete_than_restarted(
 }
 
 /// Whether a restarted master of about the replica's size differs from it by newer writes, rather than by lost ones. An
-/// append-only file loses next to nothing. During a claim or a hold, the master serves clients until that ends.
+/// append-only file loses next to nothing. During a claim or a hold, the master serves clients until that ends,
+/// except in a snapshot upgrade.
 fn is_ahead_after_restart(view: &View<'_>, restarted: &CacheReport, replica: &CacheReport) -> bool {
-    let keeps_serving = matches!(claim::holder(view.group), Claim::Held { .. } | Claim::Other { .. });
+    let keeps_serving = matches!(claim::holder(view.group), Claim::Held { .. } | Claim::Other { .. })
+        && super::upgrade::upgraded_site(view.group).is_none();
     (restarted.has_append_only_file || keeps_serving)
         && !has_clearly_more_keys(replica, restarted)
         && !has_far_more_keys(replica, restarted)

@@ -21,11 +21,12 @@ mod roles;
 mod staleness;
 mod support;
 mod takeover;
+pub mod upgrade;
 mod view;
 mod warnings;
 
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, SnapshotState};
 use bloodraven_types::{SiteName, Timestamp};
 
 use leader::MasterState;
@@ -84,6 +85,7 @@ impl CacheTopology {
             disconnect_sites: Vec::new(),
             events: Vec::new(),
             lost_sessions: false,
+            snapshot: upgrade::judge_restart(group, &leader),
         };
         let holder = claim::holder(group);
         if !matches!(holder, Claim::Planned { .. }) {
@@ -91,6 +93,10 @@ impl CacheTopology {
             if let MasterState::Serving { site, .. } = &leader {
                 self.previous_master = view.report(site).map(|seen| seen.observation.clone());
             }
+        }
+        if upgrade::upgraded_site(group).is_some() {
+            self.plan_upgrade(&view, &leader, &mut plan);
+            return plan;
         }
         if holder != Claim::Free {
             // Anomalies counted before or during another controller's claim must not trigger an action after it.
@@ -114,6 +120,29 @@ impl CacheTopology {
         }
         plan.labels = Some(roles::labels(&plan, &view, &leader));
         plan
+    }
+
+    /// During a snapshot upgrade the master keeps its role. Its new pod gets clients and replicas once it has the data.
+    fn plan_upgrade(&mut self, view: &View<'_>, leader: &MasterState, plan: &mut CachePlan) {
+        self.anomaly_counts.clear();
+        let snapshot = plan.snapshot.as_ref().or(upgrade::current_snapshot(view.group));
+        if snapshot.is_some_and(|snapshot| snapshot.state == SnapshotState::Loaded) {
+            if let MasterState::Serving { site: master, .. } = leader {
+                // A cache that has not restarted still runs the old version.
+                let mut restarted = view.stale.keys().filter(|site| {
+                    view.report(site)
+                        .is_some_and(|seen| !is_attached(view.group, seen, master))
+                        && warnings::is_attachable(view, site, master, plan)
+                });
+                plan.action = restarted.next().map(|site| CacheAction::Attach {
+                    site: site.clone(),
+                    master: master.clone(),
+                });
+            }
+            plan.labels = Some(roles::labels(plan, view, leader));
+        }
+        plan.status.phase = CachePhase::Reconciling;
+        "a snapshot upgrade is in progress".clone_into(&mut plan.status.message);
     }
 
     /// Clients left on a former master write sessions that no other client sees, or get errors indefinitely

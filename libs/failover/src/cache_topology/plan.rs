@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_types::cache::{CacheObservation, CacheReport, CacheSiteRole, DragonflyStatus};
+use bloodraven_types::latest::CacheSnapshot;
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{EventReason, SiteName};
 
@@ -80,6 +81,8 @@ pub struct CachePlan {
     pub events: Vec<(EventReason, String)>,
     /// Whether the master has restarted and lost sessions that no replica has kept.
     pub lost_sessions: bool,
+    /// The new `status.cacheSnapshot`, if the master of a snapshot upgrade has restarted.
+    pub snapshot: Option<CacheSnapshot>,
 }
 
 /// A role change of a cache.

@@ -8,6 +8,7 @@ use bloodraven_types::{Epoch, EventReason, Revision, RunId, SiteName, Timestamp,
 
 use super::advice::suggest_from_status;
 use super::record::{add_event, clear_wait, record_wait};
+use crate::cache_topology::upgrade::upgraded_site;
 use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
 use crate::status::history;
 use crate::step::{Step, Verdict, Write};
@@ -90,18 +91,21 @@ pub(super) fn try_take_claim(
         site: None,
         ttl: None,
     };
-    let taken = claimant::take(group, &claimant, now).map_err(|refused| EmergencyWaiting {
-        reason: match refused {
-            ClaimRefusal::Planned { .. } => EmergencyWaitReason::PlannedFailoverInProgress,
-            ClaimRefusal::Held { .. } => EmergencyWaitReason::AutomationHeld,
-            ClaimRefusal::Other { .. }
-            | ClaimRefusal::Deployment { .. }
-            | ClaimRefusal::LegacyRun
-            | ClaimRefusal::UnknownSite { .. }
-            | ClaimRefusal::Free => EmergencyWaitReason::ClaimHeld,
-        },
-        detail: refused.to_string(),
-    })?;
+    // An upgrade of the caches holds the claim for as long as they restart, and may lose it at any step.
+    let preempted = upgraded_site(group).map(|_| group.with_status(claimant::without_claim(group)));
+    let taken =
+        claimant::take(preempted.as_ref().unwrap_or(group), &claimant, now).map_err(|refused| EmergencyWaiting {
+            reason: match refused {
+                ClaimRefusal::Planned { .. } => EmergencyWaitReason::PlannedFailoverInProgress,
+                ClaimRefusal::Held { .. } => EmergencyWaitReason::AutomationHeld,
+                ClaimRefusal::Other { .. }
+                | ClaimRefusal::Deployment { .. }
+                | ClaimRefusal::LegacyRun
+                | ClaimRefusal::UnknownSite { .. }
+                | ClaimRefusal::Free => EmergencyWaitReason::ClaimHeld,
+            },
+            detail: refused.to_string(),
+        })?;
     let is_chosen = super::chosen_site(group, run).is_some();
     if lost.lease == LeaseSight::None && group.spec.write_lease.enabled {
         // An administrator who confirms that the former primary has stopped also overrules the cooldown.

@@ -163,7 +163,7 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Acquir
 /// Fails if this owner does not hold the claim, reporting who does and since when.
 pub fn release(group: &Group, kind: ClaimKind, owner: &str) -> Result<GroupStatus, ClaimRefusal> {
     match own_claim(group, kind, owner) {
-        Some(own) => Ok(status_with_claim(group, released_claim(own.epoch))),
+        Some(_) => Ok(without_claim(group)),
         None => Err(refusal_for_holder(group).unwrap_or(ClaimRefusal::Free)),
     }
 }
@@ -174,7 +174,7 @@ pub fn expire(group: &Group, epoch: Epoch, renewals: u64) -> Option<GroupStatus>
     let claim = group.status.claim.as_ref()?;
     let same = claim.epoch == epoch && claim.renewals == renewals && claim.ttl.is_some();
     let other = matches!(claim::holder(group), Claim::Other { .. });
-    (same && other).then(|| status_with_claim(group, released_claim(epoch)))
+    (same && other).then(|| without_claim(group))
 }
 
 /// Whether the claim expires automatically unless its owner renews it.
@@ -245,11 +245,13 @@ fn refusal_for_holder(group: &Group) -> Option<ClaimRefusal> {
     }
 }
 
-fn released_claim(epoch: Epoch) -> ClaimStatus {
-    ClaimStatus {
-        epoch,
+/// The status with the claim released, whoever holds it.
+pub(crate) fn without_claim(group: &Group) -> GroupStatus {
+    let claim = ClaimStatus {
+        epoch: group.status.claim.as_ref().map(|claim| claim.epoch).unwrap_or_default(),
         ..ClaimStatus::default()
-    }
+    };
+    status_with_claim(group, claim)
 }
 
 fn status_with_claim(group: &Group, claim: ClaimStatus) -> GroupStatus {

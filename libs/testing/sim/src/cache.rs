@@ -366,6 +366,31 @@ impl Cache for SimCaches {
     async fn disconnect_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
         self.reach(at).await.map(|()| 0)
     }
+
+    async fn pause_writes(&self, at: &CacheAddress, _: Duration) -> Result<(), CacheError> {
+        Err(no_snapshots(at))
+    }
+
+    async fn resume_writes(&self, at: &CacheAddress) -> Result<(), CacheError> {
+        Err(no_snapshots(at))
+    }
+
+    async fn start_save(&self, at: &CacheAddress) -> Result<bool, CacheError> {
+        Err(no_snapshots(at))
+    }
+
+    async fn save_result(&self, at: &CacheAddress) -> Result<Option<bool>, CacheError> {
+        Err(no_snapshots(at))
+    }
+}
+
+/// The simulation has no pods to restart, so snapshot upgrades are tested on real servers.
+fn no_snapshots(at: &CacheAddress) -> CacheError {
+    CacheError::Refused {
+        site: at.site.clone(),
+        command: "a snapshot".to_owned(),
+        detail: "the simulated caches have no volume".to_owned(),
+    }
 }
 
 impl CachePublication for SimCaches {

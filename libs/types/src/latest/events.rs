@@ -19,6 +19,14 @@ vocabulary!(
         NeededBinaryLogsPurged,
         /// The Secret has lost a key that a site's data is encrypted with. The server keeps running, but a new pod cannot start.
         EncryptionKeyMissing,
+        /// A snapshot upgrade of the caches waits for a failover, an automation hold or a deployment hold.
+        DragonflyUpgradeDeferred,
+        /// A snapshot upgrade of the caches has taken the claim.
+        DragonflyUpgradeStarted,
+        /// The cache master has restarted with its data, and the other caches have been restarted.
+        DragonflyUpgradeCompleted,
+        /// A snapshot upgrade was abandoned. If the master had already stopped, a replica with its data replaces it.
+        DragonflyUpgradeFailed,
     }
 );
 
@@ -26,7 +34,11 @@ impl AddedEventReason {
     /// Whether the Event's type is `Warning` rather than `Normal`.
     pub const fn is_warning(self) -> bool {
         match self {
-            Self::BinaryLogsAtRisk | Self::NeededBinaryLogsPurged | Self::EncryptionKeyMissing => true,
+            Self::BinaryLogsAtRisk
+            | Self::NeededBinaryLogsPurged
+            | Self::EncryptionKeyMissing
+            | Self::DragonflyUpgradeFailed => true,
+            Self::DragonflyUpgradeDeferred | Self::DragonflyUpgradeStarted | Self::DragonflyUpgradeCompleted => false,
         }
     }
 
@@ -35,7 +47,11 @@ impl AddedEventReason {
         match self {
             Self::BinaryLogsAtRisk => Some("k8s/runbook.md#mysqlbinarylogsatrisk"),
             Self::NeededBinaryLogsPurged => Some(Section::SiteNeedsReclone.link()),
-            Self::EncryptionKeyMissing => None,
+            Self::EncryptionKeyMissing
+            | Self::DragonflyUpgradeDeferred
+            | Self::DragonflyUpgradeStarted
+            | Self::DragonflyUpgradeCompleted
+            | Self::DragonflyUpgradeFailed => None,
         }
     }
 }

@@ -5,6 +5,7 @@
 //! are ordinary fields of `spec` and `status`.
 
 mod binary_logs;
+mod cache_snapshot;
 mod data_problems;
 mod encryption;
 mod events;
@@ -15,6 +16,7 @@ mod status;
 use std::ops::{Deref, DerefMut};
 
 pub use binary_logs::{BinaryLogReport, BinaryLogsSpec};
+pub use cache_snapshot::{CacheSnapshot, SnapshotState};
 pub use data_problems::{DataProblems, ServerProblems};
 pub use encryption::{KeyNumber, NeededKey};
 pub use events::{AddedEventReason, AnyEventReason};

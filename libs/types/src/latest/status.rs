@@ -28,6 +28,9 @@ pub struct StatusAdditions {
     /// The encryption key that each site needs, if its keyring is built from a Secret. An unreachable site keeps its entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub encryption: BTreeMap<String, super::NeededKey>,
+    /// The cache master's snapshot in the latest snapshot upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_snapshot: Option<super::CacheSnapshot>,
 }
 
 /// The sites that planned failovers may have attached to their targets. If the runs promote nothing, they return to the

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -178,13 +178,35 @@ pub(crate) async fn execute(node: &Node, client: &Client, subcommand: &str, argu
             let outgoing = state.link.iter().map(|link| link.describe());
             Reply::text(accepted.chain(outgoing).collect::<String>())
         }
+        ("PAUSE", [milliseconds, mode]) if upper(mode) == "WRITE" => pause(node, milliseconds),
+        ("UNPAUSE", []) => {
+            node.state().paused_until = None;
+            Reply::ok()
+        }
         ("KILL", [address]) if address.contains(&b':') => {
             kill(node, |other| other.address.to_string() == text(address))
         }
         ("KILL", [filter, value]) => kill_by_filter(node, &upper(filter), value).await,
-        ("ID" | "SETNAME" | "SETINFO" | "LIST" | "KILL", _) => Reply::error(SYNTAX_ERROR),
+        ("ID" | "SETNAME" | "SETINFO" | "LIST" | "KILL" | "PAUSE" | "UNPAUSE", _) => Reply::error(SYNTAX_ERROR),
         _ => Reply::unknown_subcommand("CLIENT", subcommand),
     }
+}
+
+/// The real server waits for the commands in flight, and gives up on a client that does not read its replies.
+fn pause(node: &Node, milliseconds: &[u8]) -> Reply {
+    let Some(duration) = parse(milliseconds).map(Duration::from_millis) else {
+        return Reply::error("ERR value is not an integer or out of range");
+    };
+    let mut state = node.state();
+    if state
+        .clients
+        .values()
+        .any(|client| matches!(client.session().phase, Phase::Sending { .. }))
+    {
+        return Reply::error("ERR Failed to pause all running clients");
+    }
+    state.paused_until = state.paused_until.max(Some(Instant::now() + duration));
+    Reply::ok()
 }
 
 /// The real server has no `TYPE`, `USER` or `SKIPME` filter.

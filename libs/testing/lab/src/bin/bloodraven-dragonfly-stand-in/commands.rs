@@ -1,6 +1,7 @@
 //! Command dispatch, with the checks that the real server makes first and in its order.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::clients::{self, Client};
 use crate::node::Node;
@@ -41,6 +42,9 @@ const SERVED_WHILE_TAKEN_OVER: &[&str] = &[
     "SHUTDOWN",
 ];
 const WRITES: &[&str] = &["DEL", "FLUSHALL", "INCR", "SET"];
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Long enough for a client to see the snapshot in progress.
+const BACKGROUND_SAVE_DURATION: Duration = Duration::from_millis(300);
 
 /// Executes a request; `None` closes the connection without a reply.
 pub(crate) async fn execute(node: Arc<Node>, client: Arc<Client>, request: Parts) -> Option<Reply> {
@@ -48,6 +52,9 @@ pub(crate) async fn execute(node: Arc<Node>, client: Arc<Client>, request: Parts
     let name = upper(name);
     if let Err(refusal) = admit(&node, &client, &name, arguments.len()) {
         return Some(Reply::error(refusal));
+    }
+    while WRITES.contains(&name.as_str()) && node.state().is_paused() {
+        tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
     }
     Some(match (name.as_str(), arguments) {
         ("AUTH", [password]) => authenticate(&node, &client, b"default", password),
@@ -67,6 +74,7 @@ pub(crate) async fn execute(node: Arc<Node>, client: Arc<Client>, request: Parts
         ("REPLICAOF", [host, port]) => replica::replica_of(&node, host, port).await,
         ("REPLTAKEOVER", [seconds, options @ ..]) => replica::take_over(&node, seconds, options).await?,
         ("SAVE", []) => save_reply(node.save_snapshot()),
+        ("BGSAVE", []) => start_save(&node),
         ("SHUTDOWN", options) => shut_down(&node, options),
         _ => {
             let db = client.session().db;
@@ -83,7 +91,7 @@ fn admit(node: &Node, client: &Client, name: &str, arguments: usize) -> Result<(
     let has_valid_arity = match name {
         "DBSIZE" | "ROLE" => arguments == 0,
         "GET" | "INCR" | "PTTL" | "SELECT" => arguments == 1,
-        "FLUSHALL" | "HELLO" | "INFO" | "PING" | "SAVE" | "SHUTDOWN" => true,
+        "BGSAVE" | "FLUSHALL" | "HELLO" | "INFO" | "PING" | "SAVE" | "SHUTDOWN" => true,
         "AUTH" | "CLIENT" | "CONFIG" | "DEL" | "DFLY" | "EXISTS" | "MGET" | "PUBSUB" | "REPLTAKEOVER" | "SCAN"
         | "SUBSCRIBE" => arguments >= 1,
         "REPLICAOF" | "SET" => arguments >= 2,
@@ -222,6 +230,20 @@ fn shut_down(node: &Node, options: &[Vec<u8>]) -> Reply {
     };
     node.exit.cancel();
     save_reply(result)
+}
+
+fn start_save(node: &Arc<Node>) -> Reply {
+    if std::mem::replace(&mut node.state().is_saving, true) {
+        return Reply::error("ERR Operation now in progress: SAVING - can not save database");
+    }
+    let node = Arc::clone(node);
+    tokio::spawn(async move {
+        tokio::time::sleep(BACKGROUND_SAVE_DURATION).await;
+        let has_failed = node.save_snapshot().is_err();
+        let mut state = node.state();
+        (state.is_saving, state.has_save_failed) = (false, has_failed);
+    });
+    Reply::ok()
 }
 
 fn save_reply(result: std::io::Result<()>) -> Reply {

@@ -55,6 +55,7 @@ pub(crate) async fn info(node: &Node, sections: &[Vec<u8>]) -> Reply {
     let replication = state.link.as_ref().map_or_else(|| master(node, &state), replica);
     let all = [
         ("Server", server(node)),
+        ("Persistence", persistence(&state)),
         ("Replication", replication),
         ("Keyspace", keyspace(&state)),
     ];
@@ -74,6 +75,16 @@ fn server(node: &Node) -> Vec<String> {
         "thread_count:1".to_owned(),
         format!("tcp_port:{}", node.settings().port),
         format!("uptime_in_seconds:{}", node.started.elapsed().as_secs()),
+    ]
+}
+
+fn persistence(state: &State) -> Vec<String> {
+    vec![
+        format!("rdb_bgsave_in_progress:{}", u8::from(state.is_saving)),
+        format!(
+            "rdb_last_bgsave_status:{}",
+            if state.has_save_failed { "err" } else { "ok" }
+        ),
     ]
 }
 

@@ -45,6 +45,11 @@ pub(crate) struct State {
     pub(crate) journal: Option<u64>,
     /// Locked for the replica that takes over: only `PING` and administrative commands are served.
     pub(crate) taken_over: bool,
+    /// The end of `CLIENT PAUSE`.
+    pub(crate) paused_until: Option<Instant>,
+    /// Whether `BGSAVE` is in progress.
+    pub(crate) is_saving: bool,
+    pub(crate) has_save_failed: bool,
     /// By session number.
     pub(crate) replicas: BTreeMap<u64, Replica>,
     pub(crate) last_session: u64,
@@ -124,8 +129,12 @@ impl State {
         self.store.apply(change);
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused_until.is_some_and(|until| Instant::now() < until)
+    }
+
     pub(crate) fn delete_expired_keys(&mut self) {
-        if self.link.is_some() || self.taken_over {
+        if self.link.is_some() || self.taken_over || self.is_paused() {
             return;
         }
         let now = now();

@@ -4,6 +4,7 @@
 mod admission;
 mod restarts;
 mod takeovers;
+mod upgrades;
 
 use std::net::SocketAddr;
 use std::time::Duration;
