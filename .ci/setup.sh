@@ -68,6 +68,13 @@ if command -v dpkg-query >/dev/null; then
     step 'system packages' system_packages
 fi
 export BLOODRAVEN_CHROME=${BLOODRAVEN_CHROME:-$(find_browser)}
+# The scenarios are checked against the CRDs of Chaos Mesh, if a checkout of it or a copy of them is beside this one.
+for definition in ../*/*/crds/chaos-mesh.org_networkchaos.yaml ../*/helm/chaos-mesh/crds/chaos-mesh.org_networkchaos.yaml; do
+    if [[ -z ${BLOODRAVEN_CHAOS_MESH:-} && -f $definition ]]; then
+        BLOODRAVEN_CHAOS_MESH=$(realpath "${definition%/*}")
+        export BLOODRAVEN_CHAOS_MESH
+    fi
+done
 if [[ -z $BLOODRAVEN_CHROME ]]; then
     echo "skipped: the console's browser tests require Chrome or Chromium; install one, or set BLOODRAVEN_CHROME"
 fi

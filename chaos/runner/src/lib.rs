@@ -29,6 +29,8 @@ mod suite;
 mod upgrade;
 mod writable;
 
+use std::path::Path;
+
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::{Chaos, Experiment};
 
@@ -42,6 +44,20 @@ pub fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> {
         Some(Experiment::Upgrade { from, to }) => upgrade::run(workspace, from, to),
         Some(Experiment::Mutants { only }) => mutants::run(workspace, only.as_deref()),
         Some(Experiment::Soak(options)) => soak::run(workspace, options),
-        None => suite::run(workspace, options),
+        None => suite::run(workspace, options, None),
     }
+}
+
+/// Runs the cluster driver against a stand-in for Chaos Mesh. The cluster's nodes must run on this machine, and have `pause_image`.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_stand_in(
+    workspace: &Workspace,
+    options: &Chaos,
+    kubeconfig: &Path,
+    pause_image: &str,
+) -> anyhow::Result<()> {
+    let _stand_in = cluster::stand_in::start(kubeconfig, &options.namespace, pause_image)?;
+    suite::run(workspace, options, Some(kubeconfig))
 }

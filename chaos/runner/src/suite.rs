@@ -30,7 +30,7 @@ const MAX_INCONCLUSIVE: usize = 2;
 const MAX_ATTEMPTS: usize = 4;
 
 /// Runs the scenarios that `options` selects.
-pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> {
+pub(crate) fn run(workspace: &Workspace, options: &Chaos, kubeconfig: Option<&Path>) -> anyhow::Result<()> {
     let scenarios = select_scenarios(workspace, options)?;
     if options.list {
         for scenario in &scenarios {
@@ -40,7 +40,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     }
     let began = Instant::now();
     if options.driver == Driver::Kubernetes {
-        let outcomes = cluster::run_all(&scenarios, &options.namespace)?;
+        let outcomes = cluster::run_all(&scenarios, kubeconfig, &options.namespace)?;
         return finish(workspace, options, began, &outcomes, inconclusive_limit(options.all, 0));
     }
     let (special, plain): (Vec<_>, Vec<_>) = scenarios.into_iter().partition(Scenario::needs_hardware);

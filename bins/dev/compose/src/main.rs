@@ -18,6 +18,8 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use bloodraven_lab::http_get;
 use clap::{Parser, Subcommand};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Helper services for Bloodraven's compose file.
@@ -32,6 +34,8 @@ struct Arguments {
 enum Task {
     /// Hold a site's network and PID namespaces while its servers restart.
     Host,
+    /// Stop the ledger that runs in this container, whose image has no `kill`.
+    Stop,
     /// Generate passwords, keys, certificates and configuration files, once, and distribute them to the services.
     Setup(setup::Arguments),
     /// Set up accounts, the guard and replication on the MySQL servers, once, and apply the manifests.
@@ -75,6 +79,7 @@ fn run(task: Task) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     match task {
         Task::Host => runtime.block_on(host()),
+        Task::Stop => stop_ledger(),
         Task::Setup(arguments) => setup::run(&arguments),
         Task::Prepare(arguments) => runtime.block_on(group::prepare(&arguments)),
         Task::Open(arguments) => runtime.block_on(group::open(&arguments)),
@@ -91,6 +96,14 @@ async fn host() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     terminate.recv().await;
     Ok(())
+}
+
+/// Checks the process first, because outside a container the first one is the machine's init.
+fn stop_ledger() -> anyhow::Result<()> {
+    if !std::fs::read("/proc/1/cmdline")?.starts_with(b"bloodraven-ledger\0") {
+        bail!("the first process is not bloodraven-ledger");
+    }
+    Ok(kill(Pid::from_raw(1), Signal::SIGTERM)?)
 }
 
 async fn check_ready(address: SocketAddr, path: &str) -> anyhow::Result<()> {

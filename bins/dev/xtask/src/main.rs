@@ -75,14 +75,14 @@ fn install(workspace: &Workspace, parts: &[Part]) -> anyhow::Result<()> {
 /// Installs the local cluster's dependencies, and executes devtools to manage the cluster.
 fn cluster(workspace: &Workspace, task: &Cluster) -> anyhow::Result<()> {
     let parts: &[Part] = match task {
-        Cluster::Up { .. } | Cluster::Faults(_) => CLUSTER_PARTS,
+        Cluster::Up { .. } | Cluster::Faults(_) | Cluster::Chaos(_) => CLUSTER_PARTS,
         Cluster::Test(_) => &[Part::Kube, Part::Helm, Part::Node, Part::S3],
         Cluster::Down { .. } | Cluster::Node { .. } | Cluster::Inside { .. } => &[],
     };
     let needed = Prerequisites {
         what: "the cluster",
         parts,
-        build: if matches!(task, Cluster::Test(_) | Cluster::Faults(_)) {
+        build: if matches!(task, Cluster::Test(_) | Cluster::Faults(_) | Cluster::Chaos(_)) {
             Build::ClusterTest
         } else {
             Build::Devtools

@@ -15,5 +15,4 @@ pub use group::{
 pub use hardware::{DATA_DIR, Hardware, OWN_SITE};
 pub use lease::{LeaseTerm, WriteLease};
 pub use pods::{Pod, Pods, SITES};
-pub(crate) use project::tools_image;
-pub use project::{Project, ProjectOptions, checked_output, docker, with_project};
+pub use project::{Project, ProjectOptions, checked_output, docker, tools_image, with_project};

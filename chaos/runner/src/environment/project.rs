@@ -392,7 +392,7 @@ pub fn checked_output(command: &str, output: Output) -> anyhow::Result<String> {
 }
 
 /// Returns the name of the tools image that `cargo xtask images --tag IMAGE` builds with `image`.
-pub(crate) fn tools_image(image: &str) -> String {
+pub fn tools_image(image: &str) -> String {
     format!("{image}-tools")
 }
 

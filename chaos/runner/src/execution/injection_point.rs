@@ -214,7 +214,7 @@ impl ScenarioRun<'_> {
 }
 
 /// Returns the phase of the emergency failover that followed `before`, if any.
-fn emergency_phase(group: &Group, before: Option<RunId>) -> Option<EmergencyPhase> {
+pub(crate) fn emergency_phase(group: &Group, before: Option<RunId>) -> Option<EmergencyPhase> {
     let run = group.status.emergency.as_ref()?;
     (Some(run.run_id) != before).then_some(run.phase)
 }

@@ -13,6 +13,7 @@ use bloodraven_types::latest::Group;
 use bloodraven_types::{PlannedFailover, RunId};
 use jiff::Timestamp;
 
+pub(crate) use self::injection_point::emergency_phase;
 use crate::clients::{CANDIDATES, Clients};
 use crate::environment::{ComposeGroup, Events, Pods, SITES};
 use crate::fault::{self, InjectableFault};
@@ -25,7 +26,7 @@ use crate::stepper::Stepper;
 /// The primary site at the start of a scenario.
 pub(crate) const FIRST: &str = CANDIDATES[0];
 /// The failover target.
-const SECOND: &str = CANDIDATES[1];
+pub(crate) const SECOND: &str = CANDIDATES[1];
 /// The timeout for a quick check of the group, and the minimum time between a client restart and the end of the faults.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a failover to reach the phase in which the fault is injected.
@@ -206,15 +207,7 @@ impl<'a> ScenarioRun<'a> {
 
     /// Records a run's outcome and checks it against `wanted`.
     fn record_outcome(&mut self, run: &PlannedFailover, wanted: Option<Outcome>) {
-        let outcome = run.result.as_ref().map(|result| result.outcome);
-        if let Some(wanted) = wanted.filter(|wanted| outcome != Some(*wanted)) {
-            let message = format!(
-                "unexpected planned failover outcome ({}), expected {wanted}: {}",
-                describe_run(run),
-                run.message
-            );
-            self.failures.push(message);
-        }
+        self.failures.extend(find_wrong_outcome(run, wanted));
         self.runs.push(describe_run(run));
     }
 
@@ -350,7 +343,17 @@ impl<'a> ScenarioRun<'a> {
     }
 }
 
-fn describe_run(run: &PlannedFailover) -> String {
+/// Describes a run that did not end as `wanted`.
+pub(crate) fn find_wrong_outcome(run: &PlannedFailover, wanted: Option<Outcome>) -> Option<String> {
+    let wanted = wanted.filter(|wanted| run.result.as_ref().is_none_or(|result| result.outcome != *wanted))?;
+    Some(format!(
+        "unexpected planned failover outcome ({}), expected {wanted}: {}",
+        describe_run(run),
+        run.message
+    ))
+}
+
+pub(crate) fn describe_run(run: &PlannedFailover) -> String {
     let outcome = run.result.as_ref().map(|result| result.outcome.to_string());
     format!(
         "to {}: {}",

@@ -10,9 +10,9 @@ mod disk;
 mod dns;
 mod injectable;
 mod link;
-mod network;
+pub(crate) mod network;
 mod process;
-mod stress;
+pub(crate) mod stress;
 
 use anyhow::Context;
 

@@ -91,16 +91,39 @@ pub(super) fn prepare(
     let lines: anyhow::Result<_> = pairs
         .map(|(source, target)| Ok((LinkProbe::new(source, target)?, LinkProbe::new(target, source)?)))
         .collect();
+    let lines = lines?;
     Ok(Box::new(NetworkFault {
-        chaos: chaos.clone(),
         shape,
-        targets: targets.iter().map(|target| target.address).collect(),
-        receivers: targets,
-        lines: lines?,
-        sources,
-        tables: Vec::new(),
-        delayed: Vec::new(),
+        lines,
+        ..NetworkFault::new(chaos, sources, targets)
     }))
+}
+
+/// The fault as written, between these networks and towards the `external` addresses. It is not verified.
+pub(crate) fn between(
+    chaos: &NetworkChaos,
+    sources: Vec<Container>,
+    targets: Vec<Container>,
+    external: &[Ipv4Addr],
+) -> Box<dyn InjectableFault> {
+    let mut fault = NetworkFault::new(chaos, sources, targets);
+    fault.targets.extend(external);
+    Box::new(fault)
+}
+
+impl NetworkFault {
+    fn new(chaos: &NetworkChaos, sources: Vec<Container>, receivers: Vec<Container>) -> Self {
+        Self {
+            chaos: chaos.clone(),
+            shape: Shape::AsWritten,
+            targets: receivers.iter().map(|receiver| receiver.address).collect(),
+            receivers,
+            lines: Vec::new(),
+            sources,
+            tables: Vec::new(),
+            delayed: Vec::new(),
+        }
+    }
 }
 
 fn containers<'a>(project: &Project, services: impl Iterator<Item = &'a str>) -> anyhow::Result<Vec<Container>> {

@@ -19,7 +19,7 @@ struct CpuStress {
     loops: Vec<JoinHandle<()>>,
 }
 
-pub(super) fn prepare(chaos: &StressChaos) -> Box<dyn InjectableFault> {
+pub(crate) fn prepare(chaos: &StressChaos) -> Box<dyn InjectableFault> {
     // The requested number of workers may be too low to saturate a large machine.
     let enough = available_parallelism().map_or(LOOPS_PER_CPU, |processors| processors.get() * LOOPS_PER_CPU);
     Box::new(CpuStress {

@@ -240,7 +240,7 @@ impl Scenario {
             scenarios.push(self.with_activity(during));
         }
         let other_shapes = shapes.get(1..).unwrap_or_default();
-        // A cluster runs only the shape `as-written` at rest, so prefer that moment for it.
+        // A cluster runs only the shape `as-written`, and not at every moment, so prefer `rest` for it.
         let can_rest = self.during != Activity::Rest && moments.contains(&Activity::Rest);
         scenarios.extend(other_shapes.iter().map(|&shape| {
             if shape == Shape::AsWritten && can_rest {

@@ -18,6 +18,7 @@ pub const API_VERSION: &str = "chaos-mesh.org/v1alpha1";
 pub const RUNNER_API_VERSION: &str = "chaos.bloodraven.shipstream.io/v1alpha1";
 /// The namespace in which kubeadm runs the control plane's pods.
 pub(crate) const CONTROL_PLANE: &str = "kube-system";
+const NOT_OBJECTS: &str = "the file is not a list of Chaos Mesh objects";
 
 /// A Chaos Mesh object.
 #[derive(Clone, Debug, Deserialize)]
@@ -357,17 +358,11 @@ pub struct TimeChaos {
 impl Object {
     /// Reads the objects of a file.
     pub fn read_all(text: &str) -> anyhow::Result<Vec<Self>> {
-        let wrong = "the file is not a list of Chaos Mesh objects";
-        let manifests: Vec<Value> = serde_saphyr::from_multiple(text).context(wrong)?;
-        let read = |manifest: Value| -> anyhow::Result<Self> {
-            let annotations = manifest.pointer("/metadata/annotations").and_then(Value::as_object);
-            if let Some((key, value)) = annotations.into_iter().flatten().find(|(_, value)| !value.is_string()) {
-                bail!("{key}: annotation values must be strings; write \"{value}\", with the quotes");
-            }
-            let object: Self = serde_json::from_value(manifest.clone()).context(wrong)?;
-            Ok(Self { manifest, ..object })
-        };
-        let objects = manifests.into_iter().map(read).collect::<anyhow::Result<Vec<Self>>>()?;
+        let manifests: Vec<Value> = serde_saphyr::from_multiple(text).context(NOT_OBJECTS)?;
+        let objects = manifests
+            .into_iter()
+            .map(Self::from_manifest)
+            .collect::<anyhow::Result<Vec<Self>>>()?;
         let is_unknown = |object: &&Self| ![API_VERSION, RUNNER_API_VERSION].contains(&object.api_version.as_str());
         if let Some(object) = objects.iter().find(is_unknown) {
             bail!(
@@ -377,6 +372,15 @@ impl Object {
             );
         }
         Ok(objects)
+    }
+
+    pub(crate) fn from_manifest(manifest: Value) -> anyhow::Result<Self> {
+        let annotations = manifest.pointer("/metadata/annotations").and_then(Value::as_object);
+        if let Some((key, value)) = annotations.into_iter().flatten().find(|(_, value)| !value.is_string()) {
+            bail!("{key}: annotation values must be strings; write \"{value}\", with the quotes");
+        }
+        let object: Self = serde_json::from_value(manifest.clone()).context(NOT_OBJECTS)?;
+        Ok(Self { manifest, ..object })
     }
 
     /// Whether the fault needs a per-container disk or clock.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bloodraven_server_binaries::Part;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::nodes::{NodeAction, NodeFaults};
+use crate::nodes::{NodeAction, NodeChaos, NodeFaults};
 
 /// Development tasks for Bloodraven: checks, code generation, the lab, tests and the demo.
 #[derive(Debug, Parser)]
@@ -138,6 +138,8 @@ pub enum Cluster {
     },
     /// Install both charts on three nodes, and check the group through shutdowns, power losses and partitions.
     Faults(NodeFaults),
+    /// Install both charts on three nodes, and run the chaos suite's Kubernetes driver against a stand-in for Chaos Mesh.
+    Chaos(NodeChaos),
     /// Install both charts, write, run a planned failover, delete the primary's pod, upgrade and uninstall.
     Test(ClusterTest),
     /// Stop the cluster and remove its files.
@@ -197,6 +199,9 @@ pub struct ClusterTest {
     /// Test the encryption of a running group, two key rotations, and a restore into a new group instead.
     #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "kubeconfig"])]
     pub encryption: bool,
+    /// Test the caches instead: a rollout that leaves MySQL alone, and snapshot upgrades.
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption"])]
+    pub cache: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,

@@ -42,6 +42,17 @@ pub struct NodeFaults {
     pub transient_minutes: u16,
 }
 
+/// The options of `cargo xtask cluster chaos`.
+#[derive(Debug, Args)]
+pub struct NodeChaos {
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ThreeNodes,
+    /// Run the scenarios whose name contains this string. Can be repeated. By default, partitions and one fault of each other kind.
+    #[arg(long, value_name = "NAME")]
+    pub only: Vec<String>,
+}
+
 /// The scenarios of `cargo xtask cluster faults`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum NodeScenario {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
+use bloodraven_chaos::environment::tools_image;
 use bloodraven_server_binaries::{SilentProgress, files, install_mysql_lts, run, s3_server, static_shell};
 use bloodraven_tasks::Workspace;
 
@@ -18,6 +19,7 @@ const MYSQL_WITH_SHELL: &str = "bloodraven-cluster/mysql:9.7";
 pub(super) const OLDER_MYSQL: &str = "mysql:8.4";
 /// Its stand-in: the later image, with MySQL 8.4 first on the search path.
 const OLDER_MYSQL_STAND_IN: &str = "bloodraven-cluster/mysql:8.4";
+const VALKEY: &str = "valkey/valkey:9.1";
 const S3_SERVER: &str = "bloodraven-cluster/s3:1";
 /// The commands that the chart's scripts call.
 const COMMANDS: [&str; 6] = ["cat", "dd", "rm", "sh", "sleep", "wc"];
@@ -27,12 +29,15 @@ const COMMANDS: [&str; 6] = ["cat", "dd", "rm", "sh", "sleep", "wc"];
 pub(crate) struct Images {
     /// The image with all Bloodraven binaries.
     pub(super) bloodraven: Option<String>,
+    /// The image of the chaos suite's clients.
+    pub(super) tools: Option<String>,
     /// The image of the release from which the test upgrades.
     pub(super) older_bloodraven: Option<String>,
     pub(super) mysql: Option<String>,
     /// MySQL 8.4.
     pub(super) older_mysql: Option<String>,
     pub(super) nats: Option<String>,
+    pub(super) valkey: Option<String>,
     /// The S3 server for backups. Only the local cluster has one.
     pub(super) s3: Option<String>,
 }
@@ -43,7 +48,8 @@ impl Images {
     /// # Errors
     /// When one is missing.
     pub(super) fn from_local_build(workspace: &Workspace, bloodraven: &str) -> anyhow::Result<Self> {
-        let images = [bloodraven, "nats:2", MYSQL];
+        let tools = tools_image(bloodraven);
+        let images = [bloodraven, &tools, "nats:2", VALKEY, MYSQL];
         let inspected = run(
             "cluster",
             Command::new("docker")
@@ -71,13 +77,15 @@ impl Images {
             MYSQL_WITH_SHELL
         };
         add_older_mysql(mysql)?;
-        let [bloodraven, nats, _] = images.map(str::to_owned);
+        let [bloodraven, tools, nats, valkey, _] = images.map(str::to_owned);
         Ok(Self {
             bloodraven: Some(bloodraven),
+            tools: Some(tools),
             older_bloodraven: None,
             mysql: Some(mysql.to_owned()),
             older_mysql: Some(OLDER_MYSQL_STAND_IN.to_owned()),
             nats: Some(nats),
+            valkey: Some(valkey),
             s3: None,
         })
     }
@@ -97,6 +105,7 @@ impl Images {
         [
             helm_values("sidecar.image", self.bloodraven.as_ref()),
             helm_values("mysql.image", mysql),
+            helm_values("cache.image", self.valkey.as_ref()),
             memory,
         ]
         .concat()
@@ -109,10 +118,12 @@ impl Images {
     pub(super) fn load(&self, node: &Machine) -> anyhow::Result<()> {
         let images = [
             &self.bloodraven,
+            &self.tools,
             &self.older_bloodraven,
             &self.mysql,
             &self.older_mysql,
             &self.nats,
+            &self.valkey,
             &self.s3,
         ];
         let mut save = Command::new("docker")

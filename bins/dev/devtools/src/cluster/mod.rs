@@ -37,8 +37,11 @@ pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<
         }
         cli::Cluster::Test(options) => run_test(workspace, options),
         cli::Cluster::Faults(options) => {
-            with_three_nodes(workspace, &options.cluster, |bed| nodes::faults::run(bed, options))
+            with_three_nodes(workspace, &options.cluster, &[], |bed| nodes::faults::run(bed, options))
         }
+        cli::Cluster::Chaos(options) => with_three_nodes(workspace, &options.cluster, &nodes::chaos::VALUES, |bed| {
+            nodes::chaos::run(workspace, bed, options)
+        }),
         cli::Cluster::Node { action, node, name } => {
             let cluster = Cluster::attach(name)?;
             let node = cluster.node(node)?;
@@ -55,13 +58,14 @@ pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<
 
 /// Runs `cargo xtask bench node-loss`.
 pub(crate) fn bench_node_loss(workspace: &Workspace, options: &NodeLoss) -> anyhow::Result<()> {
-    with_three_nodes(workspace, &options.cluster, |bed| nodes::bench::run(bed, options))
+    with_three_nodes(workspace, &options.cluster, &[], |bed| nodes::bench::run(bed, options))
 }
 
 /// Installs both charts on three nodes and runs `work`. A cluster that was started for this is removed afterwards.
 fn with_three_nodes(
     workspace: &Workspace,
     options: &ThreeNodes,
+    group_values: &[&str],
     work: impl FnOnce(&Testbed<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let images = Images::from_local_build(workspace, &options.image)?;
@@ -71,7 +75,7 @@ fn with_three_nodes(
     };
     let _heartbeat = Heartbeat::begin("working on three nodes");
     let outcome = Client::new(workspace, &cluster.kubeconfig())
-        .and_then(|client| work(&Testbed::install(&cluster, &client, &images)?));
+        .and_then(|client| work(&Testbed::install(&cluster, &client, &images, group_values)?));
     let down = if options.running.is_some() {
         Ok(())
     } else {
@@ -110,7 +114,7 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
     }
     let mut images = Images::from_local_build(workspace, &options.image)?;
     images.older_bloodraven.clone_from(&options.old_image);
-    let takes_backups = !options.rejoin && !options.outages && options.upgrade_from.is_none();
+    let takes_backups = !options.rejoin && !options.outages && !options.cache && options.upgrade_from.is_none();
     images.s3 = takes_backups.then(images::build_s3_server).transpose()?;
     let cluster = up(&options.name, 1, &images)?;
     let outcome = test::run(&Client::new(workspace, &cluster.kubeconfig())?, &images, options);

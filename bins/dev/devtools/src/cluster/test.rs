@@ -1,5 +1,6 @@
 //! Tests the lifecycle of both charts as an administrator uses them, from installation to removal.
 
+mod cache;
 mod encryption;
 mod guides;
 mod restore;
@@ -74,6 +75,7 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         None if options.rejoin => steps.test_rejoin(),
         None if options.restore => steps.test_restore(),
         None if options.encryption => steps.test_encryption(&options.name),
+        None if options.cache => steps.test_cache(),
         None if options.outages => steps.measure_outages(),
         None => steps.test_guides(),
         Some(checkout) => steps.test_upgraded_group(&steps.test_upgrade(checkout)?),

@@ -23,7 +23,7 @@ pub(super) const API_SERVICE: &str = "10.97.0.1";
 /// The pod CIDR.
 const PODS: &str = "10.98.0.0/16";
 /// The pod sandbox image.
-pub(super) const PAUSE_IMAGE: &str = "localhost/bloodraven/pause:1";
+pub(crate) const PAUSE_IMAGE: &str = "localhost/bloodraven/pause:1";
 /// The directory that holds one subdirectory per PersistentVolume.
 pub(super) const VOLUMES: &str = "/var/lib/volumes";
 /// The first minor version whose kubelet has the setting `failCgroupV1`.

@@ -25,6 +25,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bloodraven_server_binaries::{files, run};
 
+pub(crate) use self::configuration::PAUSE_IMAGE;
 use self::configuration::{API_SERVICE, ERROR_LABEL, LINK};
 use self::layout::{Layout, MachineId};
 pub(crate) use self::machine::Machine;

@@ -1,6 +1,7 @@
 //! Tests and benchmarks on three nodes in three zones.
 
 pub(super) mod bench;
+pub(super) mod chaos;
 mod clients;
 pub(super) mod faults;
 mod testbed;

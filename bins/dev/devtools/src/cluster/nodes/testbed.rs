@@ -32,7 +32,12 @@ pub(crate) struct Testbed<'a> {
 
 impl<'a> Testbed<'a> {
     /// Installs both charts, with the MySQL version that they deploy, unless an earlier run has.
-    pub(crate) fn install(cluster: &'a Cluster, client: &'a Client, images: &'a Images) -> anyhow::Result<Self> {
+    pub(crate) fn install(
+        cluster: &'a Cluster,
+        client: &'a Client,
+        images: &'a Images,
+        own_values: &[&str],
+    ) -> anyhow::Result<Self> {
         ensure!(
             cluster.nodes.len() == SITES.len(),
             "the cluster needs three nodes: start it with --nodes 3"
@@ -66,7 +71,7 @@ impl<'a> Testbed<'a> {
             "proxy.enabled=true",
             "proxy.nodeSelector.site=ord",
         ];
-        values.extend(more.map(str::to_owned));
+        values.extend(more.iter().chain(own_values).map(|value| (*value).to_owned()));
         bed.install_controllers()?;
         client.install(GROUP, "mysql-group", &values)?;
         bed.wait_until_settled()?;
