@@ -27,11 +27,13 @@ use clap::Parser;
 use self::history::{KeyHistory, KeyUsers};
 
 /// With all of these, a server that lacks a key refuses to start, instead of failing on some tables.
-const OPTIONS: [&str; 4] = [
+const OPTIONS: [&str; 5] = [
     "--default-table-encryption=ON",
     "--innodb-redo-log-encrypt=ON",
     "--innodb-undo-log-encrypt=ON",
     "--binlog-encryption=ON",
+    // The change buffer keeps index entries in the system tablespace, which cannot be encrypted.
+    "--loose-innodb-change-buffering=none",
 ];
 /// The pod's copy of the Secret.
 const STAGED_KEYS: &str = "keys";

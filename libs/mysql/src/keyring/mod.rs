@@ -119,8 +119,8 @@ impl Keyring {
             .max_by_key(|key| number(key));
         newest.cloned().ok_or_else(|| {
             io::Error::other(
-                "the keyring has only binary log keys, which a rotation deletes; once every site has a keyring, run ALTER INSTANCE \
-                 ROTATE INNODB MASTER KEY on the primary",
+                "the keyring has only binary log keys, which a rotation deletes; for later tails to be saved, run ALTER \
+                 INSTANCE ROTATE INNODB MASTER KEY on the primary once every site has a keyring and replicates",
             )
         })
     }

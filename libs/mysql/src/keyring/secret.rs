@@ -66,6 +66,11 @@ impl SecretKey {
     }
 }
 
+/// White space around a text does not count. A binary key can begin or end with such a byte by chance.
+fn length(value: &[u8]) -> usize {
+    if value.is_ascii() { value.trim_ascii() } else { value }.len()
+}
+
 /// The content of the Secret.
 #[derive(Clone, Default)]
 pub struct SecretKeys {
@@ -84,7 +89,7 @@ impl SecretKeys {
                 None => secret
                     .problems
                     .push(format!("the entry {name:?} is not named key-1, key-2 and so on")),
-                Some(_) if value.len() < MIN_BYTES => secret.problems.push(format!(
+                Some(_) if length(&value) < MIN_BYTES => secret.problems.push(format!(
                     "{name} has fewer than {MIN_BYTES} bytes; generate one with: openssl rand -hex 32"
                 )),
                 Some(number) => drop(secret.keys.insert(number, SecretKey(value))),
@@ -197,6 +202,7 @@ mod tests {
     fn only_valid_entries_are_keys() {
         for (name, value) in [
             ("key-11", "short"),
+            ("key-11", "0123456789abcdef0123456789abcde\n"),
             ("key11", KEY),
             ("key-011", KEY),
             ("key-0", KEY),
