@@ -52,6 +52,13 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
     let role = replication
         .role()
         .ok_or_else(|| malformed(connection, "INFO replication", "no role".to_owned()))?;
+    let persistence = info(connection, &persistence?)?;
+    // Valkey and Redis answer `INFO` while they load their files, and count only the keys that they have read so far.
+    if persistence.number("loading") == Some(1) && matches!(role, CacheRole::Master { .. }) {
+        return Err(CacheError::Loading {
+            site: connection.address.site.clone(),
+        });
+    }
     let mut seen = CacheObservation {
         engine,
         version,
@@ -66,8 +73,7 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
     }
     let mut report = CacheReport::from(seen);
     report.uptime = server.number("uptime_in_seconds").map(Duration::from_secs);
-    report.has_append_only_file =
-        engine != CacheEngine::Dragonfly && info(connection, &persistence?)?.number("aof_enabled") == Some(1);
+    report.has_append_only_file = engine != CacheEngine::Dragonfly && persistence.number("aof_enabled") == Some(1);
     // An ACL may forbid this command. The only consequence is that Sentinel goes undetected.
     let sentinels = sentinels.ok().and_then(|answer| number(answer.as_sequence()?.get(1)?));
     report.manager = sentinels.is_some_and(|count| count > 0).then(|| "Sentinel".to_owned());

@@ -67,7 +67,7 @@ impl fmt::Display for Step {
 pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> Step {
     let primary = match settled_primary(group) {
         Ok(primary) => primary,
-        Err(step) => return step,
+        Err(step) => return *step,
     };
     let members = members.iter().filter(|member| !is_left_out(group, &member.site));
     let mut members: Vec<&Member> = members.collect();
@@ -154,10 +154,10 @@ pub(super) fn is_left_out(group: &Group, site: &SiteName) -> bool {
 }
 
 /// Returns the primary if no failover is requested or in progress.
-pub(super) fn settled_primary(group: &Group) -> Result<&SiteName, Step> {
-    let wait = |reason: &str| Step::Wait(reason.to_owned());
+pub(super) fn settled_primary(group: &Group) -> Result<&SiteName, Box<Step>> {
+    let wait = |reason: &str| Box::new(Step::Wait(reason.to_owned()));
     match claim::holder(group) {
-        Claim::Held { run_id } => return Err(Step::Refuse(claim::describe_hold(run_id))),
+        Claim::Held { run_id } => return Err(Box::new(Step::Refuse(claim::describe_hold(run_id)))),
         Claim::Other {
             kind: ClaimKind::Emergency,
             ..

@@ -1,8 +1,11 @@
 //! The adapter's commands other than takeovers, on each engine.
 
+use std::time::Duration;
+
 use bloodraven_cache::{CacheOptions, RedisCache};
 use bloodraven_lab::CacheImplementation::{self, Valkey};
-use bloodraven_ports::Cache;
+use bloodraven_lab::eventually;
+use bloodraven_ports::{Cache, CacheError};
 
 use crate::fixture::{Caches, TestResult, passwords, query};
 
@@ -49,6 +52,50 @@ async fn two_caches_are_compared_by_their_keys() -> TestResult {
         caches.write_keys("iad", 52).await?;
         assert!(!caches.cache.has_keys_of(&iad, &pdx).await?);
     }
+    Ok(())
+}
+
+/// The end of a background snapshot is seen while writes are paused, and the write that waits succeeds after the pause.
+#[tokio::test]
+async fn a_paused_master_is_saved() -> TestResult {
+    for engine in engines() {
+        let caches = Caches::up("save", engine).await?;
+        let (cache, iad) = (&caches.cache, &caches.address("iad"));
+        caches.write_keys("iad", 3).await?;
+        cache.pause_writes(iad, Duration::from_secs(60)).await?;
+        let save = async {
+            let limit = Duration::from_secs(15);
+            eventually("the start", limit, async || {
+                Ok(cache.start_save(iad).await?.then_some(()))
+            })
+            .await?;
+            assert!(eventually("the end", limit, async || Ok(cache.save_result(iad).await?)).await?);
+            assert_eq!(cache.observe(iad).await?.keys, Some(3));
+            TestResult::Ok(cache.resume_writes(iad).await?)
+        };
+        tokio::try_join!(caches.query::<()>("iad", &["SET", "late", "1"]), save)?;
+    }
+    Ok(())
+}
+
+/// A master that is still reading its snapshot is reported as loading, instead of with a part of its keys.
+#[tokio::test]
+async fn a_loading_master_has_no_key_count() -> TestResult {
+    let caches = Caches::up("loading", Valkey).await?;
+    caches.write_keys("iad", 500).await?;
+    caches.query::<()>("iad", &["SAVE"]).await?;
+    let master = Caches::process("iad");
+    caches.lab.kill(&master).await?;
+    let config = caches.lab.dir().join(master.to_string()).join("valkey.conf");
+    let slow = "key-load-delay 5000\nloading-process-events-interval-bytes 1024\n";
+    std::fs::write(&config, std::fs::read_to_string(&config)? + slow)?;
+    let first_response = eventually("a response", Duration::from_secs(15), async || {
+        let seen = caches.cache.observe(&caches.address("iad")).await;
+        Ok(matches!(seen, Ok(_) | Err(CacheError::Loading { .. })).then_some(seen))
+    });
+    let (started, seen) = tokio::join!(caches.lab.start(&master), first_response);
+    let (_, seen) = (started?, seen?);
+    assert!(seen.is_err(), "{seen:?}");
     Ok(())
 }
 

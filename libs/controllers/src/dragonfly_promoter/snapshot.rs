@@ -1,19 +1,26 @@
-//! Pauses and saves the cache master for a snapshot upgrade, and keeps it paused until it restarts.
+//! Drains, pauses and saves the cache master for a snapshot upgrade, and keeps it paused until it restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::cache_topology::upgrade::{current_snapshot, master_to_save};
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, GroupStore, Ports, StoreError};
-use bloodraven_types::cache::{CacheReport, DragonflyStatus};
+use bloodraven_ports::{
+    Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports, PublicationError,
+    StoreError,
+};
+use bloodraven_types::cache::{CacheReport, CacheSiteRole, DragonflyStatus};
 use bloodraven_types::latest::{CacheSnapshot, Group, SnapshotState};
 use tokio::sync::watch;
 
+use super::CacheContext;
 use super::cache_probes::probe_caches;
-use super::{CacheContext, disconnect_stalled_clients};
 
 /// How long writes stay paused if this process or the rollout is killed.
 const PAUSE_DURATION: Duration = Duration::from_secs(10);
+/// A Service follows its labels with a delay. It has done so once no client has connected for this long.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// Clients that do not use the Service may reconnect for ever.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the replicas may take to receive the last writes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,6 +34,8 @@ pub(super) enum SnapshotError {
     Cache(#[from] CacheError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Labels(#[from] PublicationError),
     #[error("the snapshot upgrade no longer holds the claim")]
     ClaimLost,
     #[error("the CRD lacks status.cacheSnapshot; apply the CRD of this release")]
@@ -133,8 +142,7 @@ impl<K: Cache, L: CachePublication, P: Ports> Pause<'_, K, L, P> {
         let (cache, clock) = (&self.ctx.cache, &self.ctx.ctx.clock);
         let mut replicas = CacheAddress::all(group);
         replicas.retain(|replica| replica != self.master);
-        // Dragonfly does not pause while such a client has a command in flight.
-        disconnect_stalled_clients(cache, self.master).await;
+        self.drain(group).await?;
         self.extend().await?;
         let paused = self.observe().await?;
         let deadline = clock.monotonic() + CATCH_UP_TIMEOUT;
@@ -159,6 +167,28 @@ impl<K: Cache, L: CachePublication, P: Ports> Pause<'_, K, L, P> {
         }
         self.extend().await?;
         Ok(paused.keys)
+    }
+
+    /// Takes the master out of its Service, and disconnects its clients. A paused write would stall its client, and Dragonfly
+    /// would still apply it at shutdown, after which the snapshot differs from the replicas.
+    async fn drain(&self, group: &Group) -> Result<(), SnapshotError> {
+        let clock = &self.ctx.ctx.clock;
+        let labels = CacheLabels {
+            role: CacheSiteRole::Master,
+            traffic: false,
+        };
+        self.ctx
+            .labels
+            .set_cache_labels(group, &[(self.master.site.clone(), labels)].into())
+            .await?;
+        let (start, mut last_client) = (clock.monotonic(), clock.monotonic());
+        while clock.monotonic() < (last_client + QUIET_PERIOD).min(start + DRAIN_TIMEOUT) {
+            if self.ctx.cache.disconnect_clients(self.master).await? > 0 {
+                last_client = clock.monotonic();
+            }
+            clock.sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     async fn has_current_replica(&self, replicas: &[CacheAddress], master: &CacheReport) -> bool {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::cache_topology::upgrade::master_to_save;
 use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports};
@@ -83,6 +84,9 @@ pub async fn run_cache_reconciler<K: Cache, L: CachePublication, P: Ports, F: Fu
             password_due = now + PASSWORD_REFRESH_INTERVAL;
             read_password(Arc::clone(&group)).await;
         }
+        if master_to_save(&latest.borrow()).is_some() {
+            reconciler.labelled = None;
+        }
         let saved = Box::pin(snapshot::save_and_hold(&ctx, &latest)).await;
         let group = Arc::clone(&latest.borrow());
         let mut outcome = Box::pin(reconciler.reconcile(&ctx, &group)).await;
@@ -120,7 +124,13 @@ impl CacheReconciler {
         let mut topology = self.topology.clone();
         let plan = topology.evaluate(group, &probes, ctx.ctx.clock.now());
         outcome.has_master = plan.is_serving;
-        if plan.labels.is_none() {
+        // A master with another replication ID may run in a new pod, which has no labels yet.
+        let recorded_id = group
+            .status
+            .dragonfly
+            .as_ref()
+            .and_then(|status| status.master_replication_id.as_ref());
+        if plan.labels.is_none() || plan.status.master_replication_id.as_ref() != recorded_id {
             self.labelled = None;
         }
         if self.is_idle(group, &plan, ctx.ctx.clock.monotonic()) {

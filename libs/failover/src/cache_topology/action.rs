@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_types::cache::CachePhase;
+use bloodraven_types::cache::{CacheEngine, CachePhase};
 use bloodraven_types::{EventReason, SiteName};
 
 use super::completeness::{has_current_replica, protect_more_complete};
@@ -150,8 +150,13 @@ fn is_next(topology: &CacheTopology, site: &SiteName, plan: &CachePlan) -> bool 
 fn handle_unavailable_master(topology: &mut CacheTopology, view: &View<'_>, away: &SiteName, plan: &mut CachePlan) {
     let spec = &view.group.spec;
     let probe = view.probes.get(away);
+    let engine = view.recorded_site(away).and_then(|site| site.engine);
     let cause = match probe {
         Some(CacheProbe::Gone) => Some(CachePromotionCause::Gone),
+        // Dragonfly also says so during a takeover, but the other engines only after a restart.
+        Some(CacheProbe::Loading) if engine.is_some_and(|engine| engine != CacheEngine::Dragonfly) => {
+            Some(CachePromotionCause::Gone)
+        }
         Some(CacheProbe::Unresponsive(_)) if is_site_fenced(view, away) => Some(CachePromotionCause::SiteFenced),
         Some(CacheProbe::Unresponsive(_) | CacheProbe::Responded(_) | CacheProbe::Loading | CacheProbe::Refused(_))
         | None => None,

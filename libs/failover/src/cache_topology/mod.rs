@@ -128,12 +128,13 @@ impl CacheTopology {
         let snapshot = plan.snapshot.as_ref().or(upgrade::current_snapshot(view.group));
         if snapshot.is_some_and(|snapshot| snapshot.state == SnapshotState::Loaded) {
             if let MasterState::Serving { site: master, .. } = leader {
-                // A cache that has not restarted still runs the old version.
-                let mut restarted = view.stale.keys().filter(|site| {
-                    view.report(site)
-                        .is_some_and(|seen| !is_attached(view.group, seen, master))
-                        && warnings::is_attachable(view, site, master, plan)
-                });
+                if plan.snapshot.is_some() {
+                    staleness::record_superseded(&mut plan.status, master);
+                }
+                // A cache that is still a replica has not restarted, and runs the old version.
+                let masters = view.masters().map(|(site, _)| site);
+                let mut restarted =
+                    masters.filter(|site| *site != master && warnings::is_attachable(view, site, master, plan));
                 plan.action = restarted.next().map(|site| CacheAction::Attach {
                     site: site.clone(),
                     master: master.clone(),

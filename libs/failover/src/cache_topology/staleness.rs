@@ -42,6 +42,17 @@ pub fn record_master(status: &mut DragonflyStatus, master: &SiteName, replicatio
     }
 }
 
+/// Records that `master` has all data of the caches that it was compared with, however large their own snapshots are.
+pub(super) fn record_superseded(status: &mut DragonflyStatus, master: &SiteName) {
+    for site in status
+        .sites
+        .iter_mut()
+        .filter(|site| site.name != master.as_str() && !site.may_be_ahead)
+    {
+        site.stale_reason.get_or_insert(StaleReason::Superseded);
+    }
+}
+
 /// Records that `site` is about to be promoted. If a later poll finds it to be a master, its data counts as current
 /// even if it was stale before.
 pub fn record_candidate(status: &mut DragonflyStatus, site: &SiteName) {

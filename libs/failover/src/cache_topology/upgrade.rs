@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! rollout:   claim ─────────────────► restart the master ──────────────► restart the replicas ─────────► release
-//! promoter:        pause writes, save                   compare, route                          attach
+//! promoter:        drain, pause, save                   compare, route                          attach
 //! ```
 //!
 //! The replicas keep running until the restarted master has proved that it has their data. Ending the claim is therefore

@@ -20,6 +20,7 @@ mod cache;
 mod cache_completeness;
 mod cache_restarts;
 mod cache_topology;
+mod cache_upgrade;
 mod candidates;
 mod claim;
 mod claimant;

@@ -36,7 +36,7 @@ fn summary_conditions(group: &Group, seconds: i64) -> [(String, String); 2] {
 #[test]
 fn each_problem_has_its_reason() {
     type Change = fn(&mut Group);
-    let cases: [(&str, Change, [&str; 3]); 11] = [
+    let cases: [(&str, Change, [&str; 3]); 12] = [
         ("nothing", |_| {}, ["True", "False", "Healthy"]),
         (
             "an unresponsive reader",

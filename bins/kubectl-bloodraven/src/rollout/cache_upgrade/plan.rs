@@ -42,7 +42,7 @@ pub(in crate::rollout) fn first_step(group: &Group, members: &[Member]) -> Optio
             "{shared} runs MySQL too, so its cache cannot be restarted alone; omit --cache-snapshot"
         )));
     }
-    if let Err(Step::Wait(reason) | Step::Refuse(reason)) = settled_primary(group) {
+    if let Some(Step::Wait(reason) | Step::Refuse(reason)) = settled_primary(group).err().map(|step| *step) {
         return Some(Step::Defer(reason));
     }
     if let Some(holding) = hold::summarize_holds(group) {

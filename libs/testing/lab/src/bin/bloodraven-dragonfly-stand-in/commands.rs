@@ -7,7 +7,7 @@ use crate::clients::{self, Client};
 use crate::node::Node;
 use crate::replica::{self, LinkPhase};
 use crate::resp::{Parts, Reply, SYNTAX_ERROR, parse, text, upper};
-use crate::store::DATABASES;
+use crate::store::{DATABASES, now};
 use crate::{info, keyspace};
 
 const LOADING_ERROR: &str = "LOADING Dragonfly is loading the dataset in memory";
@@ -241,7 +241,12 @@ fn start_save(node: &Arc<Node>) -> Reply {
         tokio::time::sleep(BACKGROUND_SAVE_DURATION).await;
         let has_failed = node.save_snapshot().is_err();
         let mut state = node.state();
-        (state.is_saving, state.has_save_failed) = (false, has_failed);
+        state.is_saving = false;
+        if has_failed {
+            state.last_failed_save = now() / 1000;
+        } else {
+            state.last_success_save = now() / 1000;
+        }
     });
     Reply::ok()
 }

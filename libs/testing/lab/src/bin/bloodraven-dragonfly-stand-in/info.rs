@@ -78,13 +78,17 @@ fn server(node: &Node) -> Vec<String> {
     ]
 }
 
+/// As on the real server, the two `rdb_` fields do not show how `BGSAVE` has ended.
 fn persistence(state: &State) -> Vec<String> {
     vec![
-        format!("rdb_bgsave_in_progress:{}", u8::from(state.is_saving)),
+        format!("saving:{}", u8::from(state.is_saving)),
+        format!("last_success_save:{}", state.last_success_save),
+        format!("last_failed_save:{}", state.last_failed_save),
         format!(
-            "rdb_last_bgsave_status:{}",
-            if state.has_save_failed { "err" } else { "ok" }
+            "rdb_bgsave_in_progress:{}",
+            u8::from(state.is_saving || state.last_success_save + state.last_failed_save > 0)
         ),
+        "rdb_last_bgsave_status:ok".to_owned(),
     ]
 }
 

@@ -49,7 +49,9 @@ pub(crate) struct State {
     pub(crate) paused_until: Option<Instant>,
     /// Whether `BGSAVE` is in progress.
     pub(crate) is_saving: bool,
-    pub(crate) has_save_failed: bool,
+    /// In seconds since the epoch, or 0.
+    pub(crate) last_success_save: i64,
+    pub(crate) last_failed_save: i64,
     /// By session number.
     pub(crate) replicas: BTreeMap<u64, Replica>,
     pub(crate) last_session: u64,

@@ -7,8 +7,8 @@ use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::latest::{Group, SnapshotState};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::{RUN_TIMEOUT, WAIT_TIMEOUT, wait_for_session_writes, wait_until_ready_at};
@@ -16,6 +16,9 @@ use crate::support::{TestResult, events, eventually, mysqld, plugin, wait_for_ev
 
 const SITES: [&str; 3] = ["iad", "pdx", "ord"];
 const ROLLOUT: [&str; 4] = ["rollout", "orders", "--cache-snapshot", "--timeout=60s"];
+
+/// The lab starts Dragonfly with this flag, and the rollout looks for it in the pods.
+const BREAK_ON_RESTART: &str = "--break_replication_on_master_restart";
 
 /// What a deleted pod's replacement does.
 #[derive(Clone, Copy, PartialEq)]
@@ -29,7 +32,24 @@ async fn up(hint: &str, engine: CacheImplementation) -> TestResult<Stack> {
     println!("cache engine: {engine:?}");
     let mut options = StackOptions::for_test(hint).with_cache(engine, json!({}));
     options.lab.apis.push("apps/v1".to_owned());
-    Ok(Stack::up(options).await?)
+    let stack = Stack::up(options).await?;
+    let pods = Api::<Pod>::default_namespaced(stack.lab().kube_client("admin").await?);
+    for site in SITES {
+        pods.delete(&format!("{}-0", name(site)), &DeleteParams::default())
+            .await?;
+        create_pod(&pods, site, "first").await?;
+    }
+    wait_until_ready_at(&stack, "iad").await?;
+    Ok(stack)
+}
+
+async fn create_pod(pods: &Api<Pod>, site: &str, revision: &str) -> TestResult {
+    let mut pod: Pod = serde_json::from_value(template(site, revision))?;
+    pod.metadata.name = Some(format!("{}-0", name(site)));
+    pod.labels_mut()
+        .insert("controller-revision-hash".to_owned(), revision.to_owned());
+    pods.create(&PostParams::default(), &pod).await?;
+    Ok(())
 }
 
 fn name(site: &str) -> String {
@@ -45,7 +65,7 @@ fn template(site: &str, revision: &str) -> Value {
             "shipstream.io/failover-group": "orders",
             "shipstream.io/site": site,
         } },
-        "spec": { "automountServiceAccountToken": false, "containers": [{ "name": "cache", "image": revision }] },
+        "spec": { "automountServiceAccountToken": false, "containers": [{ "name": "cache", "image": revision, "args": [BREAK_ON_RESTART] }] },
     })
 }
 
@@ -105,11 +125,7 @@ async fn replace_if_deleted(stack: &Stack, site: &str, revision: &str, new: NewP
             }
         }
     }
-    let mut pod = template(site, revision);
-    pod["metadata"]["name"] = pod_name.into();
-    pod["metadata"]["labels"]["controller-revision-hash"] = revision.into();
-    pods.create(&PostParams::default(), &serde_json::from_value(pod)?)
-        .await?;
+    create_pod(&pods, site, revision).await?;
     if new != NewPod::LacksImage {
         stack.lab().start(&cache).await?;
     }
