@@ -24,6 +24,7 @@ const BREAK_ON_RESTART: &str = "--break_replication_on_master_restart";
 #[derive(Clone, Copy, PartialEq)]
 enum NewPod {
     Starts,
+    StartsAfterShutdown,
     LacksSnapshot,
     LacksImage,
 }
@@ -96,7 +97,9 @@ async fn change_image(stack: &Stack, revision: &str) -> TestResult {
 
 async fn report_status(pods: &Api<Pod>, site: &str, pod: NewPod) -> TestResult {
     let status = match pod {
-        NewPod::Starts | NewPod::LacksSnapshot => json!({ "conditions": [{ "type": "Ready", "status": "True" }] }),
+        NewPod::Starts | NewPod::StartsAfterShutdown | NewPod::LacksSnapshot => {
+            json!({ "conditions": [{ "type": "Ready", "status": "True" }] })
+        }
         NewPod::LacksImage => {
             json!({ "containerStatuses": [{ "name": "cache", "state": { "waiting": { "reason": "ErrImagePull" } } }] })
         }
@@ -107,14 +110,16 @@ async fn report_status(pods: &Api<Pod>, site: &str, pod: NewPod) -> TestResult {
     Ok(())
 }
 
-/// Replaces the site's pod if it was deleted. The old process is killed, so that only the upgrade's snapshot has its data.
+/// Replaces the site's pod if it was deleted. The old process is usually killed, so that only the upgrade's snapshot has its data.
 async fn replace_if_deleted(stack: &Stack, site: &str, revision: &str, new: NewPod) -> TestResult {
     let pods = Api::<Pod>::default_namespaced(stack.lab().kube_client("admin").await?);
     let (pod_name, cache) = (format!("{}-0", name(site)), ProcessName::valkey(site));
     if pods.get_opt(&pod_name).await?.is_some() {
         return Ok(());
     }
-    if stack.lab().process_state(&cache)? != ProcessState::Stopped {
+    if new == NewPod::StartsAfterShutdown {
+        stack.lab().stop(&cache).await?;
+    } else if stack.lab().process_state(&cache)? != ProcessState::Stopped {
         stack.lab().kill(&cache).await?;
     }
     if new == NewPod::LacksSnapshot {
@@ -168,6 +173,9 @@ async fn keeps_every_session(engine: CacheImplementation) -> TestResult {
     wait_for_session_writes(&sessions).await?;
     Box::pin(waits_for_a_hold(&stack)).await?;
     wait_until_ready_at(&stack, "iad").await?;
+    wait_for_session_writes(&sessions).await?;
+    let (code, output) = roll_out(&stack, "patched", NewPod::StartsAfterShutdown).await?;
+    assert_eq!(code, Some(0), "{output}");
     wait_for_session_writes(&sessions).await?;
     assert!(events(&stack, "DragonflyPromotionStarted").await?.is_empty());
 
