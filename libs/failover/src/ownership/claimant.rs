@@ -245,7 +245,7 @@ fn refusal_for_holder(group: &Group) -> Option<ClaimRefusal> {
     }
 }
 
-/// The status with the claim released, whoever holds it.
+/// The status with the claim released, regardless of its holder.
 pub(crate) fn without_claim(group: &Group) -> GroupStatus {
     let claim = ClaimStatus {
         epoch: group.status.claim.as_ref().map(|claim| claim.epoch).unwrap_or_default(),
