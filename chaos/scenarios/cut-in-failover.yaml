@@ -9,7 +9,7 @@ metadata:
     chaos.bloodraven.shipstream.io/overlap: 0s
     chaos.bloodraven.shipstream.io/gone: "0"
     chaos.bloodraven.shipstream.io/stolen: "0"
-    chaos.bloodraven.shipstream.io/without-a-writer: 40s
+    chaos.bloodraven.shipstream.io/without-a-writer: 35s
     chaos.bloodraven.shipstream.io/during: fencing, planned-failover, waiting-for-lag, promoting
 spec:
   action: partition
