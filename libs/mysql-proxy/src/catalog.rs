@@ -36,6 +36,10 @@ pub(crate) struct Catalog {
     pub(crate) triggered_tables: Option<BTreeSet<Vec<u8>>>,
     /// A schema with a view whose definition cannot be read.
     pub(crate) unreadable_schema: Option<String>,
+    /// Whether it is certain that no function, trigger or view can leave state that only a survey would find.
+    pub(crate) is_stateless: bool,
+    /// Whether there is any function, trigger or view.
+    pub(crate) has_implicit_programs: bool,
     /// Why programs may be missing.
     pub(crate) problem: Option<String>,
 }
@@ -69,6 +73,8 @@ impl Catalog {
             .iter()
             .find(|program| program.kind == ProgramKind::View && program.body.is_empty());
         catalog.unreadable_schema = unreadable.map(|view| String::from_utf8_lossy(&view.schema).into_owned());
+        catalog.is_stateless = catalog.problem.is_none() && !definitions.iter().any(Program::may_hide_state);
+        catalog.has_implicit_programs = definitions.iter().any(|program| program.kind != ProgramKind::Procedure);
         catalog.analyze(server, &mut definitions, rows).await?;
         Ok(catalog)
     }

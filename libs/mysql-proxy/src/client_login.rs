@@ -1,17 +1,19 @@
 //! The connection phase with a client. The proxy only obtains the password, and the server judges it.
 //!
 //! A scramble is valid for one challenge, and a new primary with a cold cache demands the password itself. The proxy
-//! therefore always requests the full authentication of `caching_sha2_password`.
+//! therefore requests the full authentication of `caching_sha2_password`, unless it [remembers](crate::passwords) the password.
 
 use bloodraven_mysql_protocol::CapabilityFlags as Flags;
 use bloodraven_mysql_protocol::login::{CACHING_SHA2, Greeting, Login, Nonce, TLS_REQUEST_BYTES, encode_auth_switch};
 use bloodraven_types::tls::TlsMode;
+use tokio::time::Instant;
 
 use crate::error::{ACCESS_DENIED, BAD_HANDSHAKE, Error, SECURE_TRANSPORT_REQUIRED, UNSUPPORTED_AUTH};
 use crate::mutex::lock;
+use crate::passwords::Recall;
 use crate::rsa::Secret;
 use crate::shared::Shared;
-use crate::upstream::{Credentials, FULL_AUTHENTICATION, MORE_DATA, REQUEST_PUBLIC_KEY};
+use crate::upstream::{Credentials, FAST_AUTHENTICATION, FULL_AUTHENTICATION, MORE_DATA, REQUEST_PUBLIC_KEY};
 use crate::wire::Wire;
 
 /// The limit on packets until the server has accepted the client.
@@ -88,26 +90,53 @@ async fn read_credentials(
         client.send(&encode_auth_switch(nonce)).await?;
         scramble = Secret::new(client.read_packet().await?);
     }
-    let mut password = Secret::default();
-    if !matches!(scramble.as_slice(), [] | [0]) {
-        client.send(&[MORE_DATA, FULL_AUTHENTICATION]).await?;
-        password = Secret::new(client.read_packet().await?);
-        if !login.capabilities.contains(Flags::CLIENT_SSL) {
-            if *password == [REQUEST_PUBLIC_KEY] {
-                client
-                    .send(&[&[MORE_DATA], shared.rsa.public_pem.as_bytes()].concat())
-                    .await?;
-                password = Secret::new(client.read_packet().await?);
-            }
-            password = shared.rsa.decrypt(&password, nonce).ok_or_else(|| {
-                ACCESS_DENIED.with("cannot decrypt the password; use TLS, or let the driver request the public key")
-            })?;
+    let recall = if matches!(scramble.as_slice(), [] | [0]) {
+        None
+    } else {
+        Some(shared.passwords.recall(&login.user, nonce, &scramble, Instant::now()))
+    };
+    let (password, mismatch) = match recall {
+        None => (Secret::default(), None),
+        Some(Recall::Proven(password)) => {
+            // Sent together with the server's verdict.
+            client.queue_frame(&[MORE_DATA, FAST_AUTHENTICATION]);
+            (password, None)
         }
-        password.pop_if(|last| *last == 0);
-    }
+        Some(Recall::Unknown(mismatch)) => {
+            let is_encrypted = login.capabilities.contains(Flags::CLIENT_SSL);
+            (request_password(shared, client, is_encrypted, nonce).await?, mismatch)
+        }
+    };
     client.wipe();
     login.prepend_attribute(ID_ATTRIBUTE, &id.to_string());
-    Ok(Credentials { login, password })
+    Ok(Credentials {
+        login,
+        password,
+        mismatch,
+    })
+}
+
+async fn request_password(
+    shared: &Shared,
+    client: &mut Wire,
+    is_encrypted: bool,
+    nonce: &Nonce,
+) -> Result<Secret, Error> {
+    client.send(&[MORE_DATA, FULL_AUTHENTICATION]).await?;
+    let mut password = Secret::new(client.read_packet().await?);
+    if !is_encrypted {
+        if *password == [REQUEST_PUBLIC_KEY] {
+            client
+                .send(&[&[MORE_DATA], shared.rsa.public_pem.as_bytes()].concat())
+                .await?;
+            password = Secret::new(client.read_packet().await?);
+        }
+        password = shared.rsa.decrypt(&password, nonce).ok_or_else(|| {
+            ACCESS_DENIED.with("cannot decrypt the password; use TLS, or let the driver request the public key")
+        })?;
+    }
+    password.pop_if(|last| *last == 0);
+    Ok(password)
 }
 
 /// Printable characters, because some drivers treat the challenge as a string.

@@ -1,9 +1,8 @@
-//! The proxy's own connection to the primary. It registers the proxy, surveys the sessions, and reports those that
-//! cannot move. Clients are served without it, but a planned failover then does not wait for them.
+//! The proxy's own connections to the primary. One registers the proxy and reports the sessions that cannot move, and the
+//! other is the [`Surveyor`]'s. Clients are served without them, but a planned failover then does not wait for them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bloodraven_mysql_protocol::CapabilityFlags;
@@ -13,24 +12,23 @@ use mysql_common::collations::CollationId;
 use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::mutex::lock;
 use crate::options::Primary;
 use crate::shared::{Attachment, Shared, superseded};
-use crate::survey::{Subject, Survey};
+use crate::survey::Survey;
+use crate::surveyor::Surveyor;
 use crate::upstream::{Credentials, Upstream, literal, query};
 use crate::{former_ids, metric};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const HOLDING_REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// Routine surveys are this many times their duration apart. The server's cost is quadratic in its number of sessions,
-/// and reaches 0.2 s at 10,000.
-const SURVEY_SPACING: u32 = 20;
-const MAX_SURVEY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The short `wait_timeout` makes the server drop the registration of a frozen or unreachable proxy.
-const SETTINGS: &str = "SET NAMES utf8mb4, SESSION wait_timeout = 5, autocommit = 1, sql_mode = '', time_zone = '+00:00', \
+const REGISTRATION_WAIT_SECONDS: u32 = 5;
+/// Longer than the interval between two surveys.
+const SURVEYOR_WAIT_SECONDS: u32 = 30;
+const SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, sql_mode = '', time_zone = '+00:00', \
      sql_select_limit = 18446744073709551615, sql_big_selects = 1, max_execution_time = 0, lock_wait_timeout = 1";
 
 /// Keeps the proxy registered on each primary in turn. Never returns.
@@ -70,54 +68,68 @@ pub(crate) async fn run(shared: &Shared) {
 /// Stays registered until a hold is complete.
 async fn serve(shared: &Shared, primary: &Primary, previous: &mut Arc<Survey>) -> Result<(), Error> {
     let (generation, mut published_ids) = (previous.generation, None);
-    let mut server = register(shared, primary, previous, &mut published_ids).await?;
+    let (mut server, other) = tokio::try_join!(
+        connect(shared, primary, REGISTRATION_WAIT_SECONDS),
+        connect(shared, primary, SURVEYOR_WAIT_SECONDS)
+    )?;
+    publish_former_ids(shared, &mut server, &mut published_ids).await?;
+    let mut first_survey = std::pin::pin!(Surveyor::start(shared, primary, other, previous));
+    let mut surveyor = loop {
+        match timeout(REPORT_INTERVAL, &mut first_survey).await {
+            Ok(surveyor) => break surveyor?,
+            // Keeps the connection from timing out, and shows that the server still responds.
+            Err(_) => _ = server.run(query("DO 0")).await?,
+        }
+    };
+    register(&mut server).await?;
+    lock(&shared.peers).record_arrival(Instant::now());
+    surveyor.publish();
+    shared.greeting.send_replace(Some(server.greeting.clone()));
+    // If a hold has begun meanwhile, its sessions found no survey and have to try again.
+    shared.view.send_if_modified(|view| view.is_holding);
+    metric::set_registered(true);
+    tracing::info!(site = %primary.address.site, "the proxy is registered on the primary");
+    tokio::select! {
+        outcome = send_reports(shared, &mut server, generation, &mut published_ids) => outcome?,
+        Err(error) = surveyor.run() => return Err(error),
+    }
+    surveyor.quit().await;
+    server.quit().await;
+    Ok(())
+}
+
+/// Reports until a hold is complete.
+async fn send_reports(
+    shared: &Shared,
+    server: &mut Upstream,
+    generation: u64,
+    published_ids: &mut Option<String>,
+) -> Result<(), Error> {
     let mut reported: Option<Instant> = None;
-    // Registering has just surveyed the server, which is busy with the sessions that return after a failover.
-    let mut survey_due = Instant::now() + REPORT_INTERVAL;
     loop {
-        // Started before the suspects are listed, so that it covers every session that has asked for it.
-        let mut survey = Survey::empty(generation);
         let is_holding = shared.view.borrow().is_holding;
         let attachments = shared.attachments(generation);
         if is_holding && attachments.is_empty() {
-            server.quit().await;
             return Ok(());
         }
-        if survey.started >= survey_due {
-            survey
-                .read(&mut server, primary, &subjects(&attachments), previous)
-                .await?;
-            if survey.catalog_version != previous.catalog_version {
-                update_catalog(shared, &mut server, &survey).await?;
-            }
-            record_survey(&attachments, &survey);
-            record_peers(shared, &survey);
-            survey_due = survey.started + MAX_SURVEY_INTERVAL.min(survey.started.elapsed() * SURVEY_SPACING);
-            *previous = Arc::new(survey);
-            shared.survey.send_replace(Some(Arc::clone(previous)));
-        }
-        if reported.is_none_or(|at| at.elapsed() >= HOLDING_REPORT_INTERVAL) {
+        let survey = shared.survey.borrow().clone();
+        if let Some(survey) = survey.filter(|_| reported.is_none_or(|at| at.elapsed() >= HOLDING_REPORT_INTERVAL)) {
             reported = Some(Instant::now());
-            publish(&mut server, &report(shared, &attachments, previous, is_holding)).await?;
+            publish(server, &report(shared, &attachments, &survey, is_holding)).await?;
             if !is_holding {
-                publish_former_ids(shared, &mut server, &mut published_ids).await?;
+                publish_former_ids(shared, server, published_ids).await?;
             }
         }
         tokio::select! {
-            () = shared.wake_monitor.notified() => survey_due = Instant::now(),
+            () = shared.wake_monitor.notified() => {}
             () = sleep(if is_holding { HOLDING_REPORT_INTERVAL } else { REPORT_INTERVAL }) => {}
             error = server.wire.closed() => return Err(error),
         }
     }
 }
 
-async fn register(
-    shared: &Shared,
-    primary: &Primary,
-    previous: &mut Arc<Survey>,
-    published_ids: &mut Option<String>,
-) -> Result<Upstream, Error> {
-    let (options, generation) = (&shared.options, previous.generation);
+async fn connect(shared: &Shared, primary: &Primary, wait_timeout: u32) -> Result<Upstream, Error> {
+    let options = &shared.options;
     let mut login = Login {
         capabilities: CapabilityFlags::CLIENT_DEPRECATE_EOF | CapabilityFlags::CLIENT_SSL,
         max_packet: 1 << 24,
@@ -131,19 +143,19 @@ async fn register(
     login.prepend_attribute("program_name", "bloodraven-proxy");
     let password = options.password.current().expose_secret().as_bytes().to_vec().into();
     let connector = lock(&shared.tls).connector.clone();
-    let (mut server, _) = Upstream::connect(options, connector, primary, &Credentials { login, password }).await?;
-    server.run(query(SETTINGS)).await?;
-    publish_former_ids(shared, &mut server, published_ids).await?;
-    // With a hint, every query runs, so that a missing privilege shows now and not during a failover.
-    let (mut survey, own_id) = (Survey::empty(generation), server.greeting.connection_id);
-    let mut subjects = subjects(&shared.attachments(generation));
-    subjects.push(Subject {
-        server_id: own_id,
-        has_hint: true,
-        suspect_since: None,
-    });
-    survey.read(&mut server, primary, &subjects, previous).await?;
-    update_catalog(shared, &mut server, &survey).await?;
+    let credentials = Credentials {
+        login,
+        password,
+        mismatch: None,
+    };
+    let (mut server, _) = Upstream::connect(options, connector, primary, &credentials).await?;
+    server
+        .run(query(format!("{SETTINGS}, wait_timeout = {wait_timeout}")))
+        .await?;
+    Ok(server)
+}
+
+async fn register(server: &mut Upstream) -> Result<(), Error> {
     let attempts: String = lock_names()
         .map(|name| format!("WHEN GET_LOCK('{name}', 0) THEN 1 "))
         .collect();
@@ -153,63 +165,7 @@ async fn register(
             "{MAX_PROXIES} proxies are registered already, which is the limit"
         )));
     }
-    lock(&shared.peers).record_arrival(Instant::now());
-    record_peers(shared, &survey);
-    *previous = Arc::new(survey);
-    shared.survey.send_replace(Some(Arc::clone(previous)));
-    shared.greeting.send_replace(Some(server.greeting.clone()));
-    // If a hold has begun meanwhile, its sessions found no survey and have to try again.
-    shared.view.send_if_modified(|view| view.is_holding);
-    metric::set_registered(true);
-    tracing::info!(site = %primary.address.site, "the proxy is registered on the primary");
-    Ok(server)
-}
-
-async fn update_catalog(shared: &Shared, server: &mut Upstream, survey: &Survey) -> Result<(), Error> {
-    let catalog = Arc::new(Catalog::read(server, survey.generation, survey.catalog_version).await?);
-    let previous = shared.catalog.send_replace(Arc::clone(&catalog));
-    if let Some(error) = catalog.problem.as_ref().filter(|_| catalog.problem != previous.problem) {
-        tracing::warn!(%error, "cannot read all stored programs, so a failover may close more sessions");
-    }
-    if let Some(schema) = catalog
-        .unreadable_schema
-        .as_ref()
-        .filter(|_| catalog.unreadable_schema != previous.unreadable_schema)
-    {
-        let error = format!("grant SELECT and SHOW VIEW on `{schema}`.* to the proxy's account");
-        tracing::warn!(error, "cannot read all views, so a failover may close more sessions");
-    }
     Ok(())
-}
-
-fn record_peers(shared: &Shared, survey: &Survey) {
-    survey
-        .former_ids
-        .iter()
-        .for_each(|list| shared.former_ids.adopt(list, survey.started));
-    lock(&shared.peers).record_count(survey.former_ids.len(), Instant::now());
-}
-
-fn subjects(attachments: &[Arc<Attachment>]) -> Vec<Subject> {
-    let subject = |attachment: &Arc<Attachment>| {
-        let status = *lock(&attachment.status);
-        Subject {
-            server_id: status.server_id,
-            has_hint: status.suspect_since.is_some() || attachment.has_hidden_state.load(SeqCst),
-            suspect_since: status.suspect_since,
-        }
-    };
-    attachments.iter().map(subject).collect()
-}
-
-fn record_survey(attachments: &[Arc<Attachment>], survey: &Survey) {
-    for attachment in attachments {
-        let mut status = lock(&attachment.status);
-        if survey.sessions.contains_key(&status.server_id) {
-            attachment.has_hidden_state.store(true, SeqCst);
-        }
-        status.surveyed_at = Some(survey.started);
-    }
 }
 
 async fn publish_former_ids(

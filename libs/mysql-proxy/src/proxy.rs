@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client_login::MAX_LOGIN_BYTES;
 use crate::error::TOO_MANY_CONNECTIONS;
@@ -20,6 +20,7 @@ use crate::wire::Wire;
 use crate::{metric, monitor, nested};
 
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+const PASSWORD_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed `accept`, which usually means that the process has run out of file descriptors.
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long clients are still accepted at shutdown, because a Service routes to a terminating pod for a moment.
@@ -73,6 +74,7 @@ impl Proxy {
             let shared = Arc::clone(&self.shared);
             background.spawn(async move { monitor::run(&shared).await });
             background.spawn(follow_routes(Arc::clone(&self.shared), routes));
+            background.spawn(forget_passwords(Arc::clone(&self.shared)));
             background.spawn(reload_certificates(Arc::clone(&self.shared)));
             let (mut sessions, limit) = (JoinSet::new(), self.shared.options.drain_timeout);
             let delay = ENDPOINT_REMOVAL_DELAY.min(limit / 4);
@@ -176,6 +178,13 @@ fn apply_route(view: &mut View, route: &Route) {
         view.generation += 1;
     }
     view.primary = next.cloned();
+}
+
+async fn forget_passwords(shared: Arc<Shared>) {
+    loop {
+        sleep(PASSWORD_SWEEP_INTERVAL).await;
+        shared.passwords.forget_unused(Instant::now());
+    }
 }
 
 async fn reload_certificates(shared: Arc<Shared>) {

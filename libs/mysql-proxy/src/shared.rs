@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
 use bloodraven_mysql_protocol::login::Greeting;
@@ -16,6 +17,7 @@ use crate::login_checks::LoginChecks;
 use crate::mutex::lock;
 use crate::nested::{Activity, HeldSessions};
 use crate::options::{Options, Primary};
+use crate::passwords::KnownPasswords;
 use crate::rsa::RsaKey;
 use crate::survey::Survey;
 use crate::tls::{Tls, TlsError};
@@ -96,7 +98,11 @@ pub(crate) struct Shared {
     /// The stored programs of the latest server that the monitor registered on.
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
     pub(crate) login_checks: LoginChecks,
+    pub(crate) passwords: KnownPasswords,
     pub(crate) wake_monitor: Notify,
+    pub(crate) wake_surveyor: Notify,
+    /// Whether a session waits for a complete survey.
+    pub(crate) needs_complete_survey: AtomicBool,
     pub(crate) logins: Semaphore,
     pub(crate) idle_logins: Semaphore,
     pub(crate) saves: Semaphore,
@@ -122,7 +128,10 @@ impl Shared {
             survey: watch::Sender::default(),
             catalog: watch::Sender::default(),
             login_checks: LoginChecks::default(),
+            passwords: KnownPasswords::default(),
             wake_monitor: Notify::new(),
+            wake_surveyor: Notify::new(),
+            needs_complete_survey: AtomicBool::new(false),
             logins: Semaphore::new(MAX_LOGINS),
             idle_logins: Semaphore::new(MAX_IDLE_LOGINS),
             saves: Semaphore::new(MAX_SAVES),
@@ -178,20 +187,38 @@ impl Shared {
         Some(timeout(self.options.connect_timeout, current).await.ok()?.ok()?.clone())
     }
 
-    /// A survey that started after `since`, or `None` if the monitor has no writable server of that generation.
-    /// Concurrent callers share one survey.
+    /// A survey that started after `since`, or `None` if the monitor has no writable server of that generation, or that
+    /// server takes too long. Concurrent callers share one survey.
     pub(crate) async fn survey_since(&self, since: Instant, generation: u64) -> Option<Arc<Survey>> {
-        let is_current = |survey: &Option<Arc<Survey>>| survey.as_ref().is_none_or(|survey| survey.started >= since);
+        self.wait_for_survey(since, generation, false).await
+    }
+
+    /// Like [`Self::survey_since`], for a survey that looks for state even where nothing hints at it.
+    pub(crate) async fn complete_survey_since(&self, since: Instant, generation: u64) -> Option<Arc<Survey>> {
+        self.wait_for_survey(since, generation, true).await
+    }
+
+    async fn wait_for_survey(&self, since: Instant, generation: u64, is_complete: bool) -> Option<Arc<Survey>> {
         let mut surveys = self.survey.subscribe();
-        if !is_current(&surveys.borrow()) {
-            self.wake_monitor.notify_one();
-        }
-        let latest = surveys.wait_for(is_current);
-        latest
+        let is_current = |survey: &Option<Arc<Survey>>| {
+            survey
+                .as_ref()
+                .is_none_or(|survey| survey.started >= since && (survey.is_complete || !is_complete))
+        };
+        // A light survey may replace the complete one before this task has seen it, so each miss asks again.
+        let latest = surveys.wait_for(|survey| {
+            if !is_current(survey) {
+                self.needs_complete_survey.fetch_or(is_complete, SeqCst);
+                self.wake_surveyor.notify_one();
+            }
+            is_current(survey)
+        });
+        let latest = timeout(self.options.statement_timeout * 2, latest)
             .await
             .ok()?
-            .clone()
-            .filter(|survey| survey.generation == generation)
+            .ok()?
+            .clone();
+        latest.filter(|survey| survey.generation == generation)
     }
 }
 

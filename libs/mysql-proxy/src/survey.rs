@@ -15,12 +15,16 @@ use crate::{catalog, former_ids};
 const MAX_VARIABLE_BYTES: usize = 1 << 20;
 const MAX_VARIABLES: usize = 500;
 
-/// The user variables with their sizes, and the former IDs that the proxies have published.
-fn variables_query() -> String {
+/// The user variables with their sizes. The server's cost is quadratic in its number of sessions, and reaches 0.3 s at 10,000.
+const VARIABLES_QUERY: &str = "SELECT t.processlist_id, v.variable_name, COALESCE(LENGTH(v.variable_value), 0) \
+     FROM performance_schema.user_variables_by_thread v STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = v.thread_id";
+
+/// The former IDs that the proxies have published. This order of the join reads only the proxies' own variables.
+fn former_ids_query() -> String {
     format!(
-        "SELECT t.processlist_id, v.variable_name, COALESCE(LENGTH(v.variable_value), 0), \
-         IF(v.variable_name = '{}' AND t.processlist_user = SUBSTRING_INDEX(USER(), '@', 1), v.variable_value, NULL) \
-         FROM performance_schema.user_variables_by_thread v STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = v.thread_id",
+        "SELECT v.variable_value FROM performance_schema.threads t \
+         STRAIGHT_JOIN performance_schema.user_variables_by_thread v FORCE INDEX (PRIMARY) ON v.thread_id = t.thread_id \
+         WHERE t.processlist_user = SUBSTRING_INDEX(USER(), '@', 1) AND v.variable_name = '{}'",
         former_ids::VARIABLE
     )
 }
@@ -70,6 +74,8 @@ fn other_tables_query(suspects: &str) -> String {
 pub(crate) struct Survey {
     pub(crate) started: Instant,
     pub(crate) generation: u64,
+    /// Whether the sessions' state was read. A light survey only confirms that none of them can have any.
+    pub(crate) is_complete: bool,
     /// Keyed by the connection ID on the server. Sessions without hidden state are absent.
     pub(crate) sessions: HashMap<u32, HiddenState>,
     /// Changes when a stored program is created or dropped.
@@ -108,6 +114,7 @@ impl Survey {
         Self {
             started: Instant::now(),
             generation,
+            is_complete: false,
             sessions: HashMap::new(),
             catalog_version: 0,
             gaps: Gaps::default(),
@@ -119,7 +126,7 @@ impl Survey {
         self.sessions.get(&id).is_some_and(|state| !state.obstacles.is_empty())
     }
 
-    /// Fills a new survey in one round trip. The costlier queries run only if a session has given a hint.
+    /// Fills a new survey in one round trip. The costliest queries run only if a session has given a hint.
     pub(crate) async fn read(
         &mut self,
         server: &mut Upstream,
@@ -139,18 +146,26 @@ impl Survey {
                 &check,
                 catalog::VERSION_QUERY,
                 &instruments::query(),
-                &variables_query(),
-                LOCKS_QUERY,
-                INNODB_TABLES_QUERY,
-                &other_tables_query(&suspects),
+                &former_ids_query(),
             ]
             .map(query),
         );
-        if subjects.iter().any(|subject| subject.has_hint) {
-            queries.extend([SQL_STATEMENTS_QUERY, &threads_query(&suspects)].map(query));
+        if self.is_complete {
+            queries.extend(
+                [
+                    VARIABLES_QUERY,
+                    LOCKS_QUERY,
+                    INNODB_TABLES_QUERY,
+                    &other_tables_query(&suspects),
+                ]
+                .map(query),
+            );
+            if subjects.iter().any(|subject| subject.has_hint) {
+                queries.extend([SQL_STATEMENTS_QUERY, &threads_query(&suspects)].map(query));
+            }
         }
         let replies = server.run_all(&queries).await?;
-        let [check, counters, readings, variables, obstacles @ ..] = replies.as_slice() else {
+        let [check, counters, readings, lists, state @ ..] = replies.as_slice() else {
             return Err(Malformed.into());
         };
         verify_primary(primary, check.first_row()?)?;
@@ -158,8 +173,11 @@ impl Survey {
             return Err(Error::UnusableServer("set performance_schema=ON".to_owned()));
         }
         self.catalog_version = catalog::parse_version(counters)?;
-        self.add_variables(variables, previous)?;
-        for row in obstacles.iter().flat_map(|reply| &reply.rows) {
+        self.former_ids = lists.rows.iter().map(|row| row.text(0)).collect();
+        if let Some(variables) = state.first() {
+            self.add_variables(variables, previous)?;
+        }
+        for row in state.iter().skip(1).flat_map(|reply| &reply.rows) {
             // The server's background threads have no connection ID.
             if let Ok(id) = row.number(0) {
                 self.add_obstacle(id, row.text(1), row.text(2), previous);
@@ -185,7 +203,6 @@ impl Survey {
             let (Ok(id), name) = (row.number(0), row.text(1)) else {
                 continue;
             };
-            self.former_ids.extend(row.bytes(3).map(|_| row.text(3)));
             let state = self.sessions.entry(id).or_default();
             state.variable_bytes += row.number::<usize>(2)?;
             let what = if !name.is_ascii() {

@@ -11,7 +11,7 @@ use mysql_common::constants::Command;
 use mysql_common::scramble::{scramble_native, scramble_sha256};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::error::{ACCESS_DENIED, Error, UNSUPPORTED_AUTH};
@@ -22,7 +22,7 @@ use crate::wire::Wire;
 /// The header of an authentication plugin's packet.
 pub(crate) const MORE_DATA: u8 = 1;
 pub(crate) const REQUEST_PUBLIC_KEY: u8 = 2;
-const FAST_AUTHENTICATION: u8 = 3;
+pub(crate) const FAST_AUTHENTICATION: u8 = 3;
 pub(crate) const FULL_AUTHENTICATION: u8 = 4;
 
 /// How long a server gets to close a connection that has ended.
@@ -36,6 +36,8 @@ pub(crate) const PRIMARY_COLUMNS: [&str; 2] = ["@@server_uuid", "@@read_only + @
 pub(crate) struct Credentials {
     pub(crate) login: Login,
     pub(crate) password: Secret,
+    /// When the client's scramble failed to match a [remembered](crate::passwords) password.
+    pub(crate) mismatch: Option<Instant>,
 }
 
 /// The response to one of the proxy's own commands.
@@ -75,7 +77,7 @@ pub(crate) struct Upstream {
     pub(crate) wire: Wire,
     pub(crate) greeting: Greeting,
     pub(crate) capabilities: Flags,
-    statement_timeout: Duration,
+    pub(crate) statement_timeout: Duration,
 }
 
 impl Upstream {

@@ -202,7 +202,13 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
             reads.found_rows |= function.is("FOUND_ROWS");
             reads.last_insert_id |= function.is("LAST_INSERT_ID") && token.is(")");
             effects.may_set_insert_id |= function.is("LAST_INSERT_ID") && !token.is(")");
-            effects.may_pin |= function.is_any(&["GET_LOCK", "service_get_read_locks", "service_get_write_locks"]);
+            effects.may_pin |= function.is_any(&[
+                "GET_LOCK",
+                "service_get_read_locks",
+                "service_get_write_locks",
+                "version_tokens_lock_shared",
+                "version_tokens_lock_exclusive",
+            ]);
             // Drivers compose their `sql_mode` with these.
             effects.may_run_programs |= !before.is_any(&["CONCAT", "REPLACE"]);
         } else if previous.is("@@") || (previous.is(".") && before.is_any(&["SESSION", "LOCAL"])) {

@@ -38,6 +38,16 @@ pub struct Program {
     pub dialect: Dialect,
 }
 
+impl Program {
+    /// Whether a statement that shows no sign of it could leave a user variable, a lock or a temporary table by running this
+    /// program. The search ignores where strings end, and a body that cannot be read counts.
+    pub fn may_hide_state(&self) -> bool {
+        let words = ["@", "_LOCK", "TEMPORARY", "CALL"].map(str::as_bytes);
+        let has_word = words.iter().any(|word| contains_ignoring_case(&self.body, word));
+        self.kind != ProgramKind::Procedure && (has_word || self.body.is_empty())
+    }
+}
+
 /// What a program does, including through the programs that it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Behavior {

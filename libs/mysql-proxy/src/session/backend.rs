@@ -97,6 +97,14 @@ impl Backend {
         self.credentials.login.schema.clear();
         self.is_established = true;
         self.shared.login_checks.record_login(&self.credentials);
+        let Credentials {
+            login,
+            password,
+            mismatch,
+        } = &self.credentials;
+        self.shared
+            .passwords
+            .record_login(&login.user, password, *mismatch, Instant::now());
     }
 
     /// Takes the connection from a session whose client may still know its ID.
@@ -315,7 +323,7 @@ impl Backend {
             return Ok(());
         }
         let Some(link) = &mut self.link else { return Ok(()) };
-        let Some(survey) = self.shared.survey_since(self.changed, link.generation()).await else {
+        let Some(survey) = self.shared.complete_survey_since(self.changed, link.generation()).await else {
             return Ok(());
         };
         let hidden = survey.sessions.get(&link.server.greeting.connection_id);

@@ -77,6 +77,35 @@ async fn the_server_judges_each_login() {
     );
 }
 
+/// The proxy remembers a password that the server has accepted, but a change of the account takes effect at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_judges_a_remembered_password() {
+    let fixture = Fixture::start("proxy-logins").await;
+    for (number, (change, code)) in [
+        ("ALTER USER $ IDENTIFIED BY 'new'", 1045),
+        ("ALTER USER $ ACCOUNT LOCK", 3118),
+        ("ALTER USER $ PASSWORD EXPIRE", 1862),
+        ("ALTER USER $ REQUIRE X509", 1045),
+        ("DROP USER $", 1045),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        for tls in [None, Some(unverified_tls())] {
+            let user = format!("known_{number}_{}", tls.is_some());
+            fixture
+                .as_root(&format!("CREATE USER {user} IDENTIFIED BY 'old'"))
+                .await;
+            let proxied = account(&fixture, &user, "old").ssl_opts(tls);
+            for _ in 0..2 {
+                Conn::new(proxied.clone()).await.unwrap().disconnect().await.unwrap();
+            }
+            fixture.as_root(&change.replace('$', &user)).await;
+            assert_error(Conn::new(proxied).await, code, "");
+        }
+    }
+}
+
 /// A new password works at once, and a session moves while its old one is retained.
 #[tokio::test(flavor = "multi_thread")]
 async fn passwords_can_be_rotated() {

@@ -22,3 +22,4 @@ mod programs;
 mod raw;
 mod relay;
 mod resources;
+mod surveys;
