@@ -271,10 +271,10 @@ kind: ClusterRole
 metadata:
   name: bloodraven-sidecar
 rules:
-  # Reads its group.
+  # Reads and watches its group.
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
-    verbs: [get]
+    verbs: [get, list, watch]
   # Creates and renews its group's write lease.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

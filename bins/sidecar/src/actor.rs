@@ -5,10 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bloodraven_controllers::common::error_log::ErrorLog;
-use bloodraven_controllers::sidecar::{IncomingRequest, Report, SidecarContext, SidecarLoop, poll_settings};
+use bloodraven_controllers::sidecar::{
+    GroupSource, IncomingRequest, Report, SidecarContext, SidecarLoop, follow_settings,
+};
 use bloodraven_failover::lease::ServerState;
 use bloodraven_failover::lease::sidecar::{Notice, PersistedState};
-use bloodraven_kubernetes::{ConnectOptions, KubernetesLeases, KubernetesStore, StoreOptions};
+use bloodraven_kubernetes::{
+    ConnectOptions, GroupEvent, KubernetesLeases, KubernetesStore, StoreOptions, watch_group_sparingly,
+};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
 use bloodraven_ports::GroupStore;
 use bloodraven_service::config::Config as _;
@@ -16,13 +20,14 @@ use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
 use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
 use bloodraven_types::latest::{BinaryLogReport, Group, NeededKey, SidecarReport, UnfencedShutdown};
 use bloodraven_types::{GroupKey, SiteName};
+use futures::StreamExt as _;
 use futures::channel::oneshot;
 use futures::stream::unfold;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::SidecarConfig;
-use crate::lifecycle::PendingStop;
+use crate::lifecycle::{HookGroups, PendingStop};
 use crate::promises::PromiseFile;
 use crate::rewind::{Rewinder, TailReport};
 use crate::roles::Roles;
@@ -98,6 +103,13 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         ..StoreOptions::default()
     };
     let store = KubernetesStore::new(client.clone(), context.clock, options);
+    let watch = watch_group_sparingly(client.clone(), &group).filter_map(|event| {
+        std::future::ready(match event {
+            GroupEvent::Applied(group) => Some(Some(*group)),
+            GroupEvent::Deleted { .. } | GroupEvent::Unreadable { .. } => Some(None),
+            GroupEvent::Listed => None,
+        })
+    });
     let credentials = Credentials::load_and_watch(&own.identity(), context.clock)?;
     let roles = Roles::serve(&context.health, &site);
     let reporter = reporter(
@@ -145,13 +157,20 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         promises: ctx.file.record(),
         enabled_offline_mode: ctx.file.is_closed(),
     };
-    let mut update_lifecycle = start_hooks(context, Arc::clone(&ctx.server), ctx.leases.clone(), stop);
+    let hooks = HookGroups::default();
+    let mut update_lifecycle = start_hooks(context, Arc::clone(&ctx.server), ctx.leases.clone(), stop, &hooks);
+    let source = GroupSource {
+        store,
+        key: ctx.group.clone(),
+        watch: watch.boxed(),
+        needs_reads: Box::new(move || hooks.receiver_count() > 0),
+    };
     let on_read = move |group: Option<Group>| {
         roles.record_group(group.clone());
         latest_group.send_replace(group.clone());
         update_lifecycle(group);
     };
-    let specs = poll_settings(store, context.clock, ctx.group.clone(), site.clone(), can_kill, on_read);
+    let specs = follow_settings(source, context.clock, site.clone(), can_kill, on_read);
     let actor = SidecarLoop::new(ctx, context.clock, site, left, reporter, move || {
         credentials.earliest_expiry()
     });
@@ -233,13 +252,14 @@ fn start_hooks(
     server: Arc<LocalServer>,
     leases: KubernetesLeases,
     stop: PendingStop,
+    groups: &HookGroups,
 ) -> impl FnMut(Option<Group>) + Send + use<> {
-    let (own, (sender, groups)) = (&context.config.sidecar, watch::channel(None));
+    let (own, groups) = (&context.config.sidecar, groups.clone());
     let fence = ShutdownFence {
         server,
         mark: FenceMark::new(&own.state_dir),
     };
-    let update = lifecycle::serve(&context.health, SiteName::new(&own.site), sender, fence.clone());
+    let update = lifecycle::serve(&context.health, SiteName::new(&own.site), groups.clone(), fence.clone());
     if let Some(file) = own.pid_file.as_ref().map(|pid_file| pid_file.with_file_name("prestop")) {
         let (site, cancel) = (SiteName::new(&own.site), context.cancel.clone());
         context.tasks.spawn_loop("prestop", async move {

@@ -1,5 +1,5 @@
 //! The endpoints that the kubelet calls for the MySQL pod: `/available` for readiness, and `/prestop` before it stops
-//! mysqld. Both use the group that the sidecar polls anyway, so a request causes no load on the API server.
+//! mysqld. Both use the group that the sidecar follows anyway, so requests cause at most one read every two seconds.
 //!
 //! A node shutdown stops a pod without deleting it, so only the hook knows. Anyone on the network can call an endpoint,
 //! so a hook that may start a failover creates a file next to mysqld's PID file instead:
@@ -26,7 +26,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::shutdown::ShutdownFence;
 
 /// The group as it was last read. `None` before the first read, and if it does not exist.
-pub(crate) type LatestGroup = Option<Arc<Group>>;
+type LatestGroup = Option<Arc<Group>>;
+/// Passes the group to the hooks. Only a hook that is waiting subscribes, and it needs reads instead of a watch's news.
+pub(crate) type HookGroups = watch::Sender<LatestGroup>;
 
 const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long after the answer the hook may take to return, and mysqld to begin its shutdown.
@@ -58,7 +60,7 @@ impl PendingStop {
 pub(crate) fn serve(
     health: &Health,
     site: SiteName,
-    groups: watch::Sender<LatestGroup>,
+    groups: HookGroups,
     fence: ShutdownFence,
 ) -> impl FnMut(Option<Group>) + Send + use<> {
     // Without a group the site counts as ready: an API server outage must not remove it from its Services.
@@ -66,9 +68,9 @@ pub(crate) fn serve(
     health.serve_hook("available", move |_| {
         std::future::ready(latest_problem.borrow().clone())
     });
-    let (own, latest_group) = (site.clone(), groups.subscribe());
+    let (own, latest_group) = (site.clone(), groups.clone());
     health.serve_hook("prestop", move |_| {
-        let (site, groups, fence) = (own.clone(), latest_group.clone(), fence.clone());
+        let (site, groups, fence) = (own.clone(), latest_group.subscribe(), fence.clone());
         async move {
             let failure = wait_for_handover(site.clone(), groups.clone()).await;
             // Only the annotation shows that the caller is the kubelet.
@@ -95,7 +97,7 @@ pub(crate) fn serve(
 pub(crate) async fn serve_hook_file(
     file: &Path,
     site: SiteName,
-    groups: watch::Receiver<LatestGroup>,
+    groups: HookGroups,
     fence: ShutdownFence,
     announce: impl Fn(bool),
 ) {
@@ -108,6 +110,7 @@ pub(crate) async fn serve_hook_file(
         if request.write_all(b"wait\n").is_ok() {
             tracing::info!(%site, "the server is about to be stopped");
             announce(true);
+            let groups = groups.subscribe();
             wait_for_handover(site.clone(), groups.clone()).await;
             if may_have_waiting_commits(&groups) {
                 fence.apply().await;

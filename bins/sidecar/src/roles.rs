@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// The server is probed four times a second. An older result means that it, or the sidecar's loop, has stalled.
 const PROBE_MAX_AGE: Duration = Duration::from_secs(3);
-/// The group is read every two seconds. An older copy says nothing about the current lag.
+/// The group is passed on every two seconds. An older copy says nothing about the current lag.
 const LAG_MAX_AGE: Duration = Duration::from_secs(10);
 
 /// Collects the facts for both endpoints. Cheap to clone.

@@ -14,7 +14,7 @@ use kube::{Api, Client};
 
 use crate::failure::Failure;
 use crate::requests::await_with_timeout;
-use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
+use crate::watch::{WATCH_RETRY, WATCH_TIMEOUT_SECONDS};
 use crate::watch_api::watch_api;
 
 /// Timeout for deleting a hold. The caller retries.
@@ -73,7 +73,7 @@ pub fn watch_holds(client: Client, namespace: Option<&str>) -> impl Stream<Item 
         .labels(&format!("{HOLD_KIND_LABEL}={HOLD_KIND}"))
         .timeout(WATCH_TIMEOUT_SECONDS);
     watcher(api, config)
-        .backoff(ConstantBackoff)
+        .backoff(WATCH_RETRY)
         .scan(Vec::new(), |listed, event| {
             let event = match event {
                 Ok(event) => to_hold_event(listed, event),

@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params};
-use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
+use crate::watch::{WATCH_RETRY, WATCH_TIMEOUT_SECONDS};
 use crate::watch_api::watch_api;
 
 /// Each request in flight needs a connection of its own. Without a limit, a slow API server would also have to perform a
@@ -73,7 +73,7 @@ impl KubernetesLeaders {
             .fields(&format!("metadata.name={}", self.name))
             .timeout(WATCH_TIMEOUT_SECONDS);
         // Watch errors can be ignored, because the Lease is also polled.
-        watcher(api, one).backoff(ConstantBackoff).map(drop)
+        watcher(api, one).backoff(WATCH_RETRY).map(drop)
     }
 
     fn requests(&self) -> Request {

@@ -54,7 +54,7 @@ pub use publication::KubernetesPublication;
 pub use store::{KubernetesStore, StoreOptions};
 pub use taints::KubernetesTaints;
 pub use terminating::{watch_stopping_primaries, watch_terminating_pods};
-pub use watch::{GroupEvent, watch_group, watch_groups};
+pub use watch::{GroupEvent, watch_group, watch_group_sparingly, watch_groups};
 
 /// The field manager of every write and the reporting controller of every Event, shared by all components.
 const CONTROLLER: &str = "bloodraven";

@@ -14,7 +14,7 @@ use kube::{Api, Client, Resource};
 use crate::lease::{STOPPING_LABEL, group_name};
 use crate::pods::Pod;
 use crate::publication::ROLE_LABEL;
-use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
+use crate::watch::{WATCH_RETRY, WATCH_TIMEOUT_SECONDS};
 use crate::watch_api::watch_api;
 
 /// Yields the sites' pods in the namespaces where one of them is terminating, after each listing and each change. The
@@ -59,7 +59,7 @@ where
 {
     let config = watcher::Config::default().labels(label).timeout(WATCH_TIMEOUT_SECONDS);
     let mut is_failing = false;
-    watcher(api, config).backoff(ConstantBackoff).filter_map(move |event| {
+    watcher(api, config).backoff(WATCH_RETRY).filter_map(move |event| {
         if let (Err(error), false) = (&event, is_failing) {
             tracing::warn!(%error, "cannot watch {}; until this works, stopping the primary's pod can cause an emergency failover", K::plural(&()));
         }

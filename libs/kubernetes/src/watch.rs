@@ -18,8 +18,11 @@ use crate::watch_api::watch_api;
 
 /// Server-side timeout of one watch, in seconds. A connection that broke silently is detected shortly after this time.
 pub(crate) const WATCH_TIMEOUT_SECONDS: u32 = 30;
-/// Delay before retrying a failed watch.
-const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay before retrying a failed watch. Listing is cheap, and an outage must not delay a request for longer than it lasts.
+pub(crate) const WATCH_RETRY: ConstantBackoff = ConstantBackoff(Duration::from_secs(1));
+/// The timeout and the retry delay of a watch whose caller also reads the group.
+const SPARING_WATCH_TIMEOUT_SECONDS: u32 = 290;
+const SPARING_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A notification from the group watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,18 +51,40 @@ pub enum GroupEvent {
 /// lists the groups again and reports those that were deleted in the meantime.
 pub fn watch_groups(client: Client, namespace: Option<&str>) -> BoxStream<'static, GroupEvent> {
     let api: Api<StoredGroup> = watch_api(client, namespace);
-    watch(api, watcher::Config::default())
+    watch(
+        api,
+        watcher::Config::default().timeout(WATCH_TIMEOUT_SECONDS),
+        WATCH_RETRY,
+    )
 }
 
 /// Like [`watch_groups`], for one group. A Role that names only this group is sufficient.
 pub fn watch_group(client: Client, key: &GroupKey) -> BoxStream<'static, GroupEvent> {
-    let selected = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
-    watch(watch_api(client, Some(&key.namespace)), selected)
+    watch_one(client, key, WATCH_TIMEOUT_SECONDS, WATCH_RETRY)
 }
 
-fn watch(api: Api<StoredGroup>, config: watcher::Config) -> BoxStream<'static, GroupEvent> {
-    watcher(api, config.timeout(WATCH_TIMEOUT_SECONDS))
-        .backoff(ConstantBackoff)
+/// Like [`watch_group`], with far fewer requests. It may stay broken for minutes, so the caller must also read the group.
+pub fn watch_group_sparingly(client: Client, key: &GroupKey) -> BoxStream<'static, GroupEvent> {
+    watch_one(
+        client,
+        key,
+        SPARING_WATCH_TIMEOUT_SECONDS,
+        ConstantBackoff(SPARING_RETRY_DELAY),
+    )
+}
+
+fn watch_one(client: Client, key: &GroupKey, seconds: u32, retry: ConstantBackoff) -> BoxStream<'static, GroupEvent> {
+    let selected = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
+    watch(
+        watch_api(client, Some(&key.namespace)),
+        selected.timeout(seconds),
+        retry,
+    )
+}
+
+fn watch(api: Api<StoredGroup>, config: watcher::Config, retry: ConstantBackoff) -> BoxStream<'static, GroupEvent> {
+    watcher(api, config)
+        .backoff(retry)
         .scan(KnownGroups::default(), |known, event| {
             let events = match event {
                 Ok(event) => known.events(event),
@@ -74,14 +99,14 @@ fn watch(api: Api<StoredGroup>, config: watcher::Config) -> BoxStream<'static, G
         .boxed()
 }
 
-/// A constant backoff. Listing is cheap, and an outage must not delay a request for longer than the outage lasts.
-pub(crate) struct ConstantBackoff;
+/// A backoff whose delay does not grow.
+pub(crate) struct ConstantBackoff(Duration);
 
 impl Iterator for ConstantBackoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
-        Some(WATCH_RETRY_DELAY)
+        Some(self.0)
     }
 }
 

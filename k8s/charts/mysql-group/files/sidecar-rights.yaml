@@ -12,10 +12,10 @@ kind: Role
 metadata:
   name: bloodraven-sidecar-orders
 rules:
-  # Reads its group.
+  # Reads and watches its group.
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
-    verbs: [get]
+    verbs: [get, list, watch]
     resourceNames: [orders]
   # Creates and renews its group's write lease.
   - apiGroups: [coordination.k8s.io]

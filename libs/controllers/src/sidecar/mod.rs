@@ -4,32 +4,25 @@
 //! The loop never waits for a server, a disk or the network, so a slow dependency cannot make it late. A process that
 //! resumes after a pause runs the state machine first, and therefore fences before it answers any peer.
 
+mod settings;
 mod wall_clock;
 mod work;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bloodraven_failover::lease::PromiseRecord;
 use bloodraven_failover::lease::holder::SERVER_PROBE_INTERVAL;
 use bloodraven_failover::lease::sidecar::{Event, Notice, PersistedState, Sidecar, SiteSettings, Work};
-use bloodraven_ports::{Clock, GroupStore, StoreError};
-use bloodraven_types::latest::Group;
+use bloodraven_ports::Clock;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
-use bloodraven_types::{GroupKey, MonotonicTime, SiteName, Timestamp};
+use bloodraven_types::{MonotonicTime, SiteName, Timestamp};
 use futures::channel::oneshot;
-use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
+use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use futures::{FutureExt, select_biased};
 
-use crate::common::error_log::ErrorLog;
+pub use settings::{GroupSource, follow_settings};
 use wall_clock::WallClockWatch;
 pub use work::{PendingReply, RunningWork, SidecarContext, StateStore};
-
-/// How often the group's spec is read.
-const SPEC_POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The log message for a spec that cannot be read.
-const SPEC_READ_FAILED: &str = "cannot read the group's spec; using the last one read";
 
 /// A report from the loop, for metrics and logs.
 pub enum Report<'a> {
@@ -168,85 +161,10 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
     }
 }
 
-/// Polls the group object and yields the site's settings whenever they change. The last settings stay in effect while
-/// the API server is unreachable. `on_read` receives every version that is read, and `None` if the group does not exist.
-pub fn poll_settings<S: GroupStore, C: Clock>(
-    store: S,
-    clock: C,
-    group: GroupKey,
-    site: SiteName,
-    can_kill: bool,
-    on_read: impl FnMut(Option<Group>) + Send,
-) -> impl Stream<Item = SiteSettings> + Send {
-    let poller = SpecPoller {
-        store,
-        clock,
-        group,
-        site,
-        can_kill,
-        on_read,
-        last: None,
-        error_log: ErrorLog::default(),
-    };
-    unfold(poller, |mut poller| async move {
-        Some((poller.next_change().await, poller))
-    })
-}
-
-struct SpecPoller<S, C, F> {
-    store: S,
-    clock: C,
-    group: GroupKey,
-    site: SiteName,
-    can_kill: bool,
-    on_read: F,
-    last: Option<SiteSettings>,
-    error_log: ErrorLog,
-}
-
-impl<S: GroupStore, C: Clock, F: FnMut(Option<Group>)> SpecPoller<S, C, F> {
-    async fn next_change(&mut self) -> SiteSettings {
-        if self.last.is_some() {
-            self.clock.sleep(SPEC_POLL_INTERVAL).await;
-        }
-        loop {
-            let settings = self.read().await;
-            if let Some(settings) = settings.filter(|settings| self.last.as_ref() != Some(settings)) {
-                self.last = Some(settings.clone());
-                return settings;
-            }
-            self.clock.sleep(SPEC_POLL_INTERVAL).await;
-        }
-    }
-
-    async fn read(&mut self) -> Option<SiteSettings> {
-        let object = match self.store.get(&self.group).await {
-            Ok(object) => object,
-            // For example, RBAC permissions are missing, or `sidecar.group` names no group.
-            Err(error) => {
-                if matches!(error, StoreError::NotFound { .. }) {
-                    (self.on_read)(None);
-                }
-                self.error_log.log_failure(SPEC_READ_FAILED, error);
-                return None;
-            }
-        };
-        let settings = SiteSettings::of(&object, &self.site, self.can_kill);
-        (self.on_read)(Some(object));
-        match settings {
-            Some(_) => self.error_log.log_recovery(SPEC_READ_FAILED),
-            None => self.error_log.log_failure(
-                SPEC_READ_FAILED,
-                format_args!("{} has no site {}: check sidecar.site", self.group, self.site),
-            ),
-        }
-        settings
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::{Mutex, PoisonError};
+    use std::time::Duration;
 
     use bloodraven_types::{LeaseDuration, LeaseEpoch};
 

@@ -132,7 +132,7 @@ pub const SIDECAR: Component = Component {
     purpose: "Runs next to one MySQL server.",
     credentials: &[],
     permissions: &[
-        grant(GROUPS, &["get"], "Reads its group."),
+        grant(GROUPS, &["get", "list", "watch"], "Reads and watches its group."),
         grant(
             LEASES,
             &["get", "create", "update", "patch"],

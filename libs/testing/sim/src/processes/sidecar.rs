@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::common::error_log::ErrorLog;
 use bloodraven_controllers::sidecar::{
-    PendingReply, Report, Reporter, RunningWork, SidecarContext, SidecarLoop, StateStore, WorkRunner, poll_settings,
+    GroupSource, PendingReply, Report, Reporter, RunningWork, SidecarContext, SidecarLoop, StateStore, WorkRunner,
+    follow_settings,
 };
 use bloodraven_failover::lease::sidecar::{Event, Notice, ServerProbeError, Work};
 use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
@@ -80,7 +81,13 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         report: Arc::clone(&report),
         error_log: ErrorLog::default(),
     };
-    let specs = poll_settings(world.store(), world.clock(), world.key(), site.clone(), true, drop);
+    let source = GroupSource {
+        store: world.store(),
+        key: world.key(),
+        watch: Box::pin(futures::stream::pending()),
+        needs_reads: Box::new(|| false),
+    };
+    let specs = follow_settings(source, world.clock(), site.clone(), true, drop);
     let requests = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
     let clock = world.clock();
     let works = MutantWorkRunner {
