@@ -1,11 +1,13 @@
 //! Opens pinned sessions.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use bloodraven_ports::{Database, DatabaseError, SecretAge, ServerAddress};
+use bloodraven_ports::{Database, DatabaseError, HostResponse, SecretAge, ServerAddress};
 use bloodraven_types::tls::ChannelTls;
 
 use crate::connector::{ConnectError, Connector};
+use crate::host_check;
 use crate::login::{self, LoginAttempt};
 use crate::options::MysqlOptions;
 use crate::session::MysqlSession;
@@ -50,6 +52,17 @@ impl Database for MysqlDatabase {
                 let attempt = LoginAttempt::new(&used.user, &used.tls, TLS_CONFIG_SECTION);
                 Err(open_error(address, error, &attempt))
             }
+        }
+    }
+
+    async fn check_host(&self, address: &ServerAddress, other_port: u16, limit: Duration) -> HostResponse {
+        let connector = Connector {
+            options: Arc::clone(&self.options),
+            address: address.clone(),
+        };
+        match connector.parse_allowed_host(&address.host) {
+            Ok(host) => host_check::check(host.as_str(), [address.port, other_port], limit).await,
+            Err(_) => HostResponse::Unknown,
         }
     }
 

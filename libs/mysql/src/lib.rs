@@ -49,6 +49,7 @@ mod free_space;
 mod group_access;
 mod guard;
 mod host;
+mod host_check;
 mod inserts;
 pub mod keyring;
 mod local;

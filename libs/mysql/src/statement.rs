@@ -131,7 +131,7 @@ impl Statement {
                 format!(
                     "{CHANGE_SOURCE} SOURCE_HOST={}, SOURCE_PORT={port}, SOURCE_USER={}, SOURCE_PASSWORD={password}, \
                      {position}GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=86400, \
-                     SOURCE_HEARTBEAT_PERIOD=1, {tls}",
+                     SOURCE_HEARTBEAT_PERIOD=0.1, {tls}",
                     quoted(host.as_str()),
                     quoted(&options.replication_user),
                 )
@@ -253,7 +253,7 @@ mod tests {
             statement.text(),
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST='fd00::12', SOURCE_PORT=3306, SOURCE_USER='repl\\'user', \
              SOURCE_PASSWORD='p\\'w\\\\d', SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, \
-             SOURCE_RETRY_COUNT=86400, SOURCE_HEARTBEAT_PERIOD=1, SOURCE_SSL=1"
+             SOURCE_RETRY_COUNT=86400, SOURCE_HEARTBEAT_PERIOD=0.1, SOURCE_SSL=1"
         );
         assert!(statement.has_side_effects());
     }

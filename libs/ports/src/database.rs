@@ -11,13 +11,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
 use bloodraven_types::tls::ChannelTls;
+use bloodraven_types::{ServerUuid, Timestamp};
 
 use crate::proxy::RegisteredProxy;
 
@@ -26,7 +26,8 @@ pub use error::DatabaseError;
 pub use role_lock::{Authority, Locked, RoleKey, RoleLock};
 pub use role_statements::RoleStatements;
 pub use values::{
-    ApplicationSession, FenceReadBack, KillResult, KillScope, LockWait, OutsideDonor, RoleLockAcquired, SessionSnapshot,
+    ApplicationSession, FenceReadBack, HostResponse, KillResult, KillScope, LockWait, OutsideDonor, RoleLockAcquired,
+    SessionSnapshot,
 };
 
 /// Opens sessions to servers.
@@ -40,6 +41,15 @@ pub trait Database: Clone + Send + Sync + 'static {
     /// Logs in with the replication account as a replica would, then disconnects. This checks that the server currently
     /// accepts the account, its password and its TLS settings, and allows it to replicate (report B71).
     fn try_replication_login(&self, address: &ServerAddress) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Begins a TCP connection to the server's port and to another port of its host, and waits at most `limit` for the host
+    /// to accept or refuse either. The kernel does that even while the server is frozen.
+    fn check_host(
+        &self,
+        address: &ServerAddress,
+        other_port: u16,
+        limit: Duration,
+    ) -> impl Future<Output = HostResponse> + Send;
 
     /// The configured TLS settings for a server that has no replication source yet (X-TLS-01).
     fn configured_tls(&self) -> ChannelTls {
@@ -123,6 +133,10 @@ pub trait DatabaseSession: Send + 'static {
     /// The settings that determine whether the server stores and forwards all data, excluding the guard. This can block
     /// while commits hang.
     fn settings(&mut self) -> impl Future<Output = Result<ServerSettings, DatabaseError>> + Send;
+
+    /// When a session other than Bloodraven's last set `sql_log_bin`, by the server's clock. This reads every statement
+    /// digest, so it costs much more than [`Self::settings`].
+    fn last_unlogged_session(&mut self) -> impl Future<Output = Result<Option<Timestamp>, DatabaseError>> + Send;
 
     /// The configuration of the replication channels.
     fn channel_settings(&mut self) -> impl Future<Output = Result<Vec<ChannelSettings>, DatabaseError>> + Send;

@@ -39,8 +39,8 @@ pub use connection_limit::{ConnectionLimit, ConnectionSlot};
 pub use containment::{ContainedPanic, contain_panic, is_panic_contained};
 pub use credentials::{CredentialsError, GroupAccess, GroupSecret, GroupSecrets, SecretAge};
 pub use database::{
-    ApplicationSession, Authority, Database, DatabaseError, DatabaseSession, FenceReadBack, KillResult, KillScope,
-    LockWait, Locked, OutsideDonor, ReplicationSource, RoleKey, RoleLock, RoleLockAcquired, RoleStatements,
+    ApplicationSession, Authority, Database, DatabaseError, DatabaseSession, FenceReadBack, HostResponse, KillResult,
+    KillScope, LockWait, Locked, OutsideDonor, ReplicationSource, RoleKey, RoleLock, RoleLockAcquired, RoleStatements,
     ServerAddress, SessionSnapshot,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};

@@ -17,7 +17,7 @@ use crate::survey::View;
 
 /// The maximum heartbeat period. Heartbeats distinguish a lost primary from an idle one.
 const MAX_HEARTBEAT_SECONDS: u64 = 5;
-const TIMING_OPTIONS: &str = "SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, SOURCE_HEARTBEAT_PERIOD = 1";
+const TIMING_OPTIONS: &str = "SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, SOURCE_HEARTBEAT_PERIOD = 0.1";
 
 /// Finds the problems in a site's replication configuration.
 pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {

@@ -4,6 +4,7 @@
 pub mod query;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::observation::{GuardObservation, SemiSyncSource};
 use crate::time::Timestamp;
@@ -86,8 +87,10 @@ pub struct ChannelSettings {
     pub options: Vec<String>,
     /// The source's `server_uuid`, once the replica has connected.
     pub source_uuid: String,
-    /// Seconds between two heartbeats.
+    /// Whole seconds between two heartbeats.
     pub heartbeat_seconds: u64,
+    /// The time between two heartbeats. Absent if they are disabled, or if the Performance Schema is.
+    pub heartbeat_period: Option<Duration>,
     /// Whether both threads run.
     pub runs: bool,
     /// Whether the applier thread runs, which it does even while the source is unreachable.

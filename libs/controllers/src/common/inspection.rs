@@ -6,6 +6,7 @@ use bloodraven_failover::fitness::settings::Settings;
 use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
+use bloodraven_types::Timestamp;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings};
 use bloodraven_types::latest::Group;
@@ -20,14 +21,36 @@ const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// the page cache of a disk that hangs.
 const MIN_BINLOG_PROGRESS_BYTES: u64 = 32 * 1024;
 
-/// Like [`inspect`], but a commit does not count as waiting while it is being written to the binary log.
-async fn inspect_progress<P: Ports>(
+/// The commits of one site and, if wanted, its settings. Also returns whether its commits hang.
+async fn inspect<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
+    with_settings: bool,
+) -> Result<(Inspection, bool), DatabaseError> {
+    let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
+    let commits = session.commit_activity().await?;
+    // Behind a commit that hangs on a full disk, reading the settings would hang too, and leave one unkillable session per probe.
+    let is_hanging = are_commits_hanging(&ctx.clock, &mut session, &commits).await?;
+    let settings = if with_settings && !is_hanging {
+        Some(read_settings(&mut session, group).await?)
+    } else {
+        None
+    };
+    ctx.sessions.put(session);
+    Ok((Inspection { commits, settings }, is_hanging))
+}
+
+/// Like [`inspect`], but a commit does not count as waiting while it is being written to the binary log. While a site is not
+/// known to be a full copy, this also checks whether the primary has no tables yet.
+pub(crate) async fn inspect_for_status<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    site: &SiteSpec,
+    with_settings: bool,
 ) -> Result<Inspection, DatabaseError> {
-    let mut found = inspect(ctx, group, site).await?;
-    if found.settings.is_none() {
+    let (mut found, is_hanging) = inspect(ctx, group, site, with_settings).await?;
+    if is_hanging {
         let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
         let before = session.binlog_bytes_written().await?;
         ctx.clock.sleep(COMMIT_PROGRESS_TIMEOUT).await;
@@ -36,34 +59,6 @@ async fn inspect_progress<P: Ports>(
         }
         ctx.sessions.put(session);
     }
-    Ok(found)
-}
-
-/// The commits and the settings of one site.
-pub(crate) async fn inspect<P: Ports>(
-    ctx: &StepContext<P>,
-    group: &Group,
-    site: &SiteSpec,
-) -> Result<Inspection, DatabaseError> {
-    let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
-    let commits = session.commit_activity().await?;
-    // Behind a commit that hangs on a full disk, reading the settings would hang too, and leave one unkillable session per probe.
-    let settings = if are_commits_hanging(&ctx.clock, &mut session, &commits).await? {
-        None
-    } else {
-        Some(read_settings(&mut session, group).await?)
-    };
-    ctx.sessions.put(session);
-    Ok(Inspection { commits, settings })
-}
-
-/// Like [`inspect_progress`]. While a site is not known to be a full copy, it also checks whether the primary has no tables yet.
-pub(crate) async fn inspect_for_status<P: Ports>(
-    ctx: &StepContext<P>,
-    group: &Group,
-    site: &SiteSpec,
-) -> Result<Inspection, DatabaseError> {
-    let mut found = inspect_progress(ctx, group, site).await?;
     if primary::observed(group) == Some(&site.name)
         && group.status.sites.iter().any(|status| status.full_copy.is_none())
         && let Some(server) = fitness::status_of(group, &site.name).and_then(|status| status.server_uuid)
@@ -105,11 +100,35 @@ pub(crate) async fn read_sites_settings<'a, P: Ports>(
 ) -> Settings {
     let reads: Vec<_> = sites
         .map(|site| async move {
-            let inspection = timeout(&ctx.clock, limit, inspect(ctx, group, site)).await?;
-            Some((site.name.clone(), inspection.ok()?.settings?))
+            let read = async {
+                let mut settings = inspect(ctx, group, site, true).await.ok()?.0.settings?;
+                if may_have_unlogged_sessions(&settings) {
+                    settings.last_unlogged_session = read_last_unlogged_session(ctx, group, site).await.ok()?;
+                }
+                Some(settings)
+            };
+            Some((site.name.clone(), timeout(&ctx.clock, limit, read).await??))
         })
         .collect();
     futures::future::join_all(reads).await.into_iter().flatten().collect()
+}
+
+/// Whether the server accepts writes, and records the statements that would show a session without binary logging.
+pub(crate) fn may_have_unlogged_sessions(settings: &ServerSettings) -> bool {
+    let is_on = |name: &str| settings.variables.get(name).is_some_and(|value| value == "ON");
+    is_on("performance_schema") && !is_on("read_only")
+}
+
+/// See [`DatabaseSession::last_unlogged_session`].
+pub(crate) async fn read_last_unlogged_session<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    site: &SiteSpec,
+) -> Result<Option<Timestamp>, DatabaseError> {
+    let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
+    let time = session.last_unlogged_session().await?;
+    ctx.sessions.put(session);
+    Ok(time)
 }
 
 async fn read_settings(session: &mut impl DatabaseSession, group: &Group) -> Result<ServerSettings, DatabaseError> {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use bloodraven_ports::{Database, DatabaseError, DatabaseSession, ServerAddress};
+use bloodraven_ports::{Database, DatabaseError, DatabaseSession, HostResponse, ServerAddress};
 use bloodraven_types::latest::Group;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{GroupKey, SiteName};
@@ -132,6 +133,11 @@ impl<D: Database> SessionPool<D> {
     /// If the server rejects the login.
     pub async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
         self.database.try_replication_login(address).await
+    }
+
+    /// See [`Database::check_host`].
+    pub(crate) async fn check_host(&self, address: &ServerAddress, other_port: u16, limit: Duration) -> HostResponse {
+        self.database.check_host(address, other_port, limit).await
     }
 
     /// The TLS settings for a server that has no replication channel yet.

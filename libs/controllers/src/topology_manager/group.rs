@@ -18,7 +18,7 @@ use super::repair::maintenance::Maintenance;
 use super::repair::reader_locks;
 use super::repair::repairer::Repairer;
 use super::report::Reporter;
-use super::routine::ProbeSignal;
+use super::routine::{ProbeSignal, ServerChanges};
 use super::site::{Site, UPDATE_QUEUE_CAPACITY};
 use super::steps::Generation;
 
@@ -47,6 +47,7 @@ pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
         pace,
         ..
     } = &context;
+    let changes = ServerChanges::default();
     for site in &first.spec.sites {
         let mut on = || Site {
             ctx: ctx.clone(),
@@ -55,6 +56,7 @@ pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
             updates: sender.clone(),
             report: Reporter::clone(report),
             pace: pace.clone(),
+            changes: changes.clone(),
             cancel: cancel.clone(),
         };
         // One channel per task: a channel wakes several receivers in random order, and the simulation has to be

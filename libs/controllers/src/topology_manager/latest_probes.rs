@@ -14,6 +14,9 @@ use bloodraven_types::{GroupKey, MonotonicTime, ResourceVersion, SiteName};
 use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
 
+/// For this long, a check that found a host silent replaces a probe of its server.
+const HOST_CHECK_MAX_AGE: Duration = Duration::from_millis(500);
+
 /// The latest observations of each group that this process probes.
 #[derive(Clone, Debug, Default)]
 pub struct LatestProbes(Arc<Mutex<BTreeMap<GroupKey, GroupObservation>>>);
@@ -21,6 +24,8 @@ pub struct LatestProbes(Arc<Mutex<BTreeMap<GroupKey, GroupObservation>>>);
 #[derive(Debug, Default)]
 struct GroupObservation {
     primary: Option<PrimaryState>,
+    /// The site whose host was last found silent, and when.
+    silent_host: Option<(SiteName, Duration)>,
     /// The lease's version, and when this process first read it.
     lease: Option<(ResourceVersion, MonotonicTime)>,
     /// The last version that the watch delivered, and when.
@@ -63,6 +68,17 @@ impl LatestProbes {
         if seen.primary.as_ref() != Some(sight) {
             seen.primary = Some(sight.clone());
         }
+    }
+
+    /// Records that the site's host did not respond to a TCP connection.
+    pub(super) fn record_silent_host(&self, group: &GroupKey, site: &SiteName, now: Duration) {
+        self.lock().entry(group.clone()).or_default().silent_host = Some((site.clone(), now));
+    }
+
+    /// The site whose host was found silent just now.
+    pub(super) fn silent_host(&self, group: &GroupKey, now: Duration) -> Option<SiteName> {
+        let (site, at) = self.lock().get(group)?.silent_host.clone()?;
+        (now.saturating_sub(at) <= HOST_CHECK_MAX_AGE).then_some(site)
     }
 
     /// Records the lease's current version and when it was first read, or `None` while the primary is healthy.

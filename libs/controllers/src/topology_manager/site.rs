@@ -1,6 +1,7 @@
 //! What one site's tasks share, and what they report to the group's task.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::Inspection;
@@ -16,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::report::Reporter;
-use super::routine::{ProbeSignal, Routine};
+use super::routine::{ProbeSignal, ServerChanges};
 use crate::common::pace::{BackgroundSlot, Pace};
 use crate::common::step_context::StepContext;
 
@@ -30,8 +31,8 @@ pub(crate) struct SiteUpdate {
 
 /// The content of a [`SiteUpdate`].
 pub(crate) enum SiteChange {
-    /// A probe, and the topology generation at which it began.
-    Probed(ProbeOutcome, u64),
+    /// A probe, the topology generation at which it began, and its duration.
+    Probed(ProbeOutcome, u64, Duration),
     /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
     /// The problems of the accounts that the site's promotion needs.
@@ -62,21 +63,22 @@ pub(crate) struct Site<P: Ports> {
     pub(crate) updates: mpsc::Sender<SiteUpdate>,
     pub(crate) report: Reporter,
     pub(crate) pace: Pace,
+    pub(crate) changes: ServerChanges,
     pub(crate) cancel: CancellationToken,
 }
 
 impl<P: Ports> Site<P> {
-    /// Waits for a probe after which the site must be checked, and then for the check's turn. `None` if the task must
+    /// Waits for a probe after which a check `is_due`, and then for the check's turn. `None` if the task must
     /// stop.
     pub(super) async fn next_check(
         &self,
         signals: &mut watch::Receiver<ProbeSignal>,
-        routine: &mut Routine,
+        mut is_due: impl FnMut(ProbeSignal, &Arc<Group>, Duration) -> bool,
     ) -> Option<(BackgroundSlot<'_>, ProbeSignal, Arc<Group>)> {
         loop {
             self.cancel.run_until_cancelled(signals.changed()).await?.ok()?;
             let (signal, known) = (*signals.borrow_and_update(), self.group.borrow().clone());
-            if !self.pace.is_dormant() && routine.is_due(signal, &known, self.ctx.clock.monotonic()) {
+            if !self.pace.is_dormant() && is_due(signal, &known, self.ctx.clock.monotonic()) {
                 let slot = self.cancel.run_until_cancelled(self.pace.site_check_slot()).await?;
                 return Some((slot, signal, self.group.borrow().clone()));
             }

@@ -42,7 +42,7 @@ const FULL_PROBE_THRESHOLD: u32 = 3;
 pub struct Inspection {
     /// The server's commit activity.
     pub commits: CommitActivity,
-    /// The server's settings. `None` if they were not read because commits hang.
+    /// The server's settings. `None` if they were not due, or were not read because commits hang.
     pub settings: Option<ServerSettings>,
 }
 
@@ -267,7 +267,12 @@ impl Tracker {
         let (server_uuid, is_writable, has_history) =
             (sample.server_uuid, sample.is_writable, !sample.executed.is_empty());
         site.stall = Stall::from_probe(site.stall.take(), &inspection.commits, is_writable, monotonic, now);
-        let Some(settings) = inspection.settings else { return };
+        if is_writable {
+            self.compare_replicas(server_uuid, &inspection.commits);
+        }
+        let (Some(settings), Some(site)) = (inspection.settings, self.sites.get_mut(name)) else {
+            return;
+        };
 
         let is_unguarded = is_writable && settings.guard.is_some_and(|guard| guard.problem().is_some());
         site.unguarded_probes = if is_unguarded {
@@ -304,9 +309,6 @@ impl Tracker {
         }
         if was_reset {
             self.record_primary_history_shrank(subject, |_| true);
-        }
-        if is_writable {
-            self.compare_replicas(server_uuid, &inspection.commits);
         }
         self.update_group_state(group, now);
     }

@@ -18,13 +18,14 @@ use bloodraven_types::group::{GroupSpec, SiteSpec, SiteStatus};
 use bloodraven_types::observation::{Channel, ServerObservation};
 use bloodraven_types::{ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
 
+use super::host_silence::HostState;
 use crate::checks::gtids;
 use crate::durability;
 
 /// The number of consecutive healthy probes before a replica counts as replicating.
 const REPLICATING_PROBE_THRESHOLD: u32 = 2;
-/// A replica's contact with its source within this time proves that the source is running. Heartbeats are sent every
-/// second, and one may be late.
+/// A replica's contact with its source within this time proves that the source is running. Heartbeats are at most a
+/// second apart, and one may be late.
 const SOURCE_CONTACT_MAX_AGE: Duration = Duration::from_millis(2_500);
 
 /// The errors of a receiver whose account is denied, blocked by host, expired or locked. Any other source would reject
@@ -63,6 +64,8 @@ pub struct SiteDetector {
     relay_log: RelayLogState,
     /// When the server last responded. The status has this only in whole seconds.
     pub(super) responded_at: Option<Timestamp>,
+    /// What is known about the host since the server last responded.
+    pub(super) host: HostState,
 }
 
 /// Whether an emergency failover could rely on a replica's relay log.
@@ -200,10 +203,14 @@ impl SiteDetector {
     pub fn skip_first_debounce(&mut self) -> bool {
         let applies = self.status.state == SiteState::Unknown && self.is_failing();
         if applies {
-            self.status.state = SiteState::Unreachable;
-            self.status.replicating = false;
+            self.mark_unreachable();
         }
         applies
+    }
+
+    pub(super) const fn mark_unreachable(&mut self) {
+        self.status.state = SiteState::Unreachable;
+        self.status.replicating = false;
     }
 
     /// Records a probe and returns whether the state changed. `monotonic` is the prober's clock when the probe
@@ -222,6 +229,7 @@ impl SiteDetector {
             ProbeOutcome::TooManyConnections(detail) => {
                 self.record_failure(detail);
                 self.failures = 0;
+                self.host.record_response(monotonic);
                 self.status.last_seen = Some(now.whole_seconds());
                 self.status.state = SiteState::Saturated;
             }
@@ -229,8 +237,7 @@ impl SiteDetector {
                 self.record_failure(detail);
                 self.failures = self.failures.saturating_add(1);
                 if self.failures >= spec.failure_threshold {
-                    self.status.state = SiteState::Unreachable;
-                    self.status.replicating = false;
+                    self.mark_unreachable();
                 }
             }
         }
@@ -255,6 +262,7 @@ impl SiteDetector {
     ) {
         self.failures = 0;
         self.responded_at = Some(now);
+        self.host.record_response(monotonic);
         // Report a wrong GTID mode at all times, because it blocks planned failovers (X-GTID-01).
         self.status.message = gtids::describe_gtid_mode_problem([(&site.name, observation.gtid_mode)]);
         self.status.last_seen = Some(now.whole_seconds());
@@ -333,9 +341,10 @@ impl SiteDetector {
             .min()
     }
 
-    fn has_recent_contact(&self, source: ServerUuid, now: Duration) -> bool {
-        self.contact_age(source, now)
-            .is_some_and(|age| age <= SOURCE_CONTACT_MAX_AGE)
+    /// When this replica was last probed, and how long it had then been without contact with `source`.
+    pub(super) fn measured_silence(&self, source: ServerUuid) -> Option<(Duration, Duration)> {
+        let contacts = self.heard.iter().filter(|heard| heard.source == source);
+        contacts.map(|heard| (heard.probed_at, heard.age)).min()
     }
 }
 
@@ -458,14 +467,20 @@ fn assess_without_primary(
         }
         SiteState::ReadOnly => return PrimaryState::NoPrimary,
     }
+    // A contact from before the host was found silent says nothing about the server now.
+    let since_silent = detector.host.silent_at().map(|at| now.saturating_sub(at));
+    let is_recent =
+        |age: Duration| !stopped && age <= since_silent.unwrap_or(Duration::MAX).min(SOURCE_CONTACT_MAX_AGE);
     let witness = last.server_uuid.and_then(|uuid| {
-        sites
-            .iter()
-            .find(|(replica, detector)| replica.name != site.name && detector.has_recent_contact(uuid, now))
+        sites.iter().find(|(replica, detector)| {
+            replica.name != site.name && detector.contact_age(uuid, now).is_some_and(is_recent)
+        })
     });
     match witness {
-        Some((witness, _)) if !stopped => alive(site, format!("\"{}\" was recently in contact with it", witness.name)),
-        Some(_) | None => assess_loss(sites, site, detector, EmergencyCause::PrimaryUnreachable, lease),
+        Some((witness, _)) => alive(site, format!("\"{}\" was recently in contact with it", witness.name)),
+        // However short the poll interval is, a server that pauses briefly is not replaced.
+        None if detector.host.response_age(now).is_some_and(is_recent) => PrimaryState::Undecided,
+        None => assess_loss(sites, site, detector, EmergencyCause::PrimaryUnreachable, lease),
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod blocked_primary;
 pub mod detection;
+pub mod host_silence;
 pub mod last_working;
 pub mod readers;
 pub mod renewals;

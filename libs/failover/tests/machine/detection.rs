@@ -6,8 +6,10 @@ use std::time::Duration;
 use bloodraven_failover::health::detection::{
     LastPrimary, PrimaryState, ProbeOutcome, SiteDetector, derive_primary_state,
 };
+use bloodraven_failover::health::host_silence::host_check_time;
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::enums::EmergencyCause;
+use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{GtidMode, ServerObservation};
 use bloodraven_types::{SiteName, SiteState};
@@ -61,11 +63,7 @@ impl Watch {
     }
 
     fn primary_state(&self, lease: LeaseSight) -> PrimaryState {
-        let last = LastPrimary {
-            site: Some(site(IAD)),
-            server_uuid: Some(server(IAD)),
-        };
-        derive_primary_state(&self.group.spec, &self.detectors, &last, lease, self.now)
+        derive_primary_state(&self.group.spec, &self.detectors, &last_primary(), lease, self.now)
     }
 
     fn state(&self, name: &str) -> SiteState {
@@ -81,6 +79,13 @@ impl Watch {
             }
         }
         panic!("the loss is never reported")
+    }
+}
+
+fn last_primary() -> LastPrimary {
+    LastPrimary {
+        site: Some(site(IAD)),
+        server_uuid: Some(server(IAD)),
     }
 }
 
@@ -336,4 +341,87 @@ fn losing_every_site_is_not_a_loss_of_the_primary() {
         }
     }
     assert_eq!(watch.primary_state(LeaseSight::Renewed), PrimaryState::TotalLoss);
+}
+
+/// The primary last responds at 1,002 s, and the replicas last hear from it `contact` milliseconds later. It then fails one
+/// probe, at 1,004 s.
+fn silent_primary(contact: i64, heartbeat_period: Option<u64>) -> Watch {
+    let mut watch = Watch::healthy();
+    let mut channel = ChannelSettings::default();
+    channel.heartbeat_period = heartbeat_period.map(Duration::from_millis);
+    for detector in watch.detectors.values_mut() {
+        detector.record_channel_settings(&[channel.clone()]);
+    }
+    watch.now += Duration::from_secs(1);
+    watch.poll(|name| match name {
+        IAD => unresponsive(),
+        _ => replica_with_last_contact(name, (2_000 - contact).try_into().unwrap()),
+    });
+    watch
+}
+
+fn host_check_milliseconds(watch: &Watch) -> Option<u128> {
+    host_check_time(&watch.group.spec, &watch.detectors, &last_primary()).map(|time| time.as_millis())
+}
+
+/// The host is checked a whole debounce period after the latest time at which its silence can have begun, so that no
+/// shorter blackout causes a failover. This group is polled every two seconds.
+#[test]
+fn the_host_is_checked_after_the_debounce_period() {
+    assert_eq!(
+        host_check_milliseconds(&silent_primary(400, Some(100))),
+        Some(1_008_500)
+    );
+    // The replicas were cut off earlier, and the server may have worked until the next probe.
+    assert_eq!(
+        host_check_milliseconds(&silent_primary(-5_000, Some(100))),
+        Some(1_010_000)
+    );
+}
+
+/// The host is not checked while a replica may still be in contact, or if its heartbeat period is unknown.
+#[test]
+fn the_host_check_needs_silent_replicas() {
+    assert_eq!(host_check_milliseconds(&Watch::healthy()), None);
+    for (contact, period) in [(1_600, Some(100)), (400, Some(1_000)), (400, None)] {
+        assert_eq!(host_check_milliseconds(&silent_primary(contact, period)), None);
+    }
+}
+
+/// A silent host is lost although the replicas heard from it within 2.5 s. One whose kernel responds is not, and is not
+/// checked again.
+#[test]
+fn only_a_silent_host_is_lost_early() {
+    for is_silent in [true, false] {
+        let mut watch = silent_primary(400, Some(100));
+        let primary = watch.detectors.get_mut(&site(IAD)).unwrap();
+        primary.record_host_check(is_silent, watch.now);
+        let state = watch.primary_state(LeaseSight::Unknown);
+        assert_eq!(matches!(state, PrimaryState::Lost(_)), is_silent, "{state:?}");
+        assert_eq!(host_check_milliseconds(&watch), None);
+        watch.poll_times(1, &[(IAD, unresponsive()), (PDX, replica_with_last_contact(PDX, 100))]);
+        let state = watch.primary_state(LeaseSight::Unknown);
+        assert!(
+            !matches!(state, PrimaryState::Lost(_)),
+            "a later contact counts: {state:?}"
+        );
+    }
+}
+
+/// However quickly the probes fail, a server whose host may be alive is lost only 2.5 s after its last response.
+#[test]
+fn a_short_pause_is_no_loss_without_replicas_in_contact() {
+    let mut watch = Watch::healthy();
+    let mut is_lost_after_a_probe = || {
+        watch.now -= Duration::from_millis(500);
+        watch.poll(|name| match name {
+            IAD => unresponsive(),
+            _ => replica_with_last_contact(name, 60_000),
+        });
+        matches!(watch.primary_state(LeaseSight::Unknown), PrimaryState::Lost(_))
+    };
+    assert_eq!(
+        [(); 6].map(|()| is_lost_after_a_probe()),
+        [false, false, false, false, false, true]
+    );
 }

@@ -55,8 +55,6 @@ pub struct MysqlSession {
     had_proxies: bool,
     /// The server's binary log filters, cached after the first read.
     binlog_filters: Option<Vec<String>>,
-    /// When a session last set `sql_log_bin`, and until when that result is reused.
-    last_unlogged_session: Option<(Option<bloodraven_types::Timestamp>, tokio::time::Instant)>,
     /// The tablespaces that the server cannot decrypt, and when they were read.
     undecryptable: Option<(Vec<String>, Instant)>,
     /// The value of `Com_reset` and the first binary log events, as last read.
@@ -138,7 +136,6 @@ impl MysqlSession {
             may_hold_role_lock: false,
             had_proxies: false,
             binlog_filters: None,
-            last_unlogged_session: None,
             undecryptable: None,
             first_events: (0, Vec::new()),
         })

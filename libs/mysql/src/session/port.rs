@@ -145,6 +145,10 @@ impl DatabaseSession for MysqlSession {
         self.read_settings().await
     }
 
+    async fn last_unlogged_session(&mut self) -> Result<Option<bloodraven_types::Timestamp>, DatabaseError> {
+        self.read_last_unlogged_session().await
+    }
+
     async fn channel_settings(&mut self) -> Result<Vec<ChannelSettings>, DatabaseError> {
         self.read_channel_settings().await
     }

@@ -36,10 +36,6 @@ impl MysqlSession {
         if settings.purged.is_empty() && settings.channels.is_empty() {
             settings.first_events = self.read_first_events(settings.reset_count).await?;
         }
-        let is_on = |name: &str| settings.variables.get(name).is_some_and(|value| value == "ON");
-        if is_on("performance_schema") && !is_on("read_only") {
-            settings.last_unlogged_session = self.read_last_unlogged_session().await?;
-        }
         Ok(settings)
     }
 

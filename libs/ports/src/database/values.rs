@@ -1,4 +1,4 @@
-//! The arguments and results of the calls that take locks, fence a server and kill its sessions.
+//! The arguments and results of the calls that check a host, take locks, fence a server and kill its sessions.
 
 use std::time::Duration;
 
@@ -8,6 +8,17 @@ use bloodraven_types::observation::ServerObservation;
 use super::address::ReplicationSource;
 use super::error::DatabaseError;
 use crate::password::Password;
+
+/// How a server's host responded to an attempt to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostResponse {
+    /// It accepted or refused a connection.
+    Responded,
+    /// Nothing came back in time, or there is no route to it.
+    Silent,
+    /// No attempt was made, for example because its name could not be resolved.
+    Unknown,
+}
 
 /// An application's session.
 #[derive(Clone, Debug, PartialEq, Eq)]

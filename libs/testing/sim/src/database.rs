@@ -4,7 +4,7 @@ mod session;
 
 use std::time::Duration;
 
-use bloodraven_ports::{Database, DatabaseError, ServerAddress};
+use bloodraven_ports::{Database, DatabaseError, HostResponse, ServerAddress};
 use bloodraven_types::SiteName;
 
 use crate::blocking::LOCK_WAIT_TIMEOUT;
@@ -100,6 +100,14 @@ impl Database for SimDatabase {
     async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
         self.log_in(address).await
     }
+
+    async fn check_host(&self, address: &ServerAddress, _other_port: u16, limit: Duration) -> HostResponse {
+        if self.0.state().does_host_respond(address, self.0.process_name()) {
+            return HostResponse::Responded;
+        }
+        self.0.time.sleep(limit).await;
+        HostResponse::Silent
+    }
 }
 
 impl SimDatabase {
@@ -147,6 +155,17 @@ impl WorldState {
             server.sessions.insert(id, ServerSession::default());
         }
         Ok((site, id, delay))
+    }
+
+    /// The kernel responds for a server that is frozen or has exited.
+    fn does_host_respond(&self, address: &ServerAddress, by: &'static str) -> bool {
+        let wanted = (address.host.clone(), address.port);
+        let found = self.servers.values().find(|server| server.address == wanted);
+        found.is_some_and(|server| {
+            server.link != Link::Unresponsive
+                && self.can_reach_site(by, &server.site)
+                && self.can_receive_from_site(by, &server.site)
+        })
     }
 
     fn match_fault(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {

@@ -54,8 +54,9 @@ impl Server {
     }
 
     /// The settings configured by a test, plus the state of the binary log.
-    pub(crate) fn reported_settings(&self) -> ServerSettings {
+    pub(crate) fn reported_settings(&self, now: Duration) -> ServerSettings {
         let mut settings = self.settings.clone();
+        settings.channels = self.reported_channels(now);
         settings.purged.clone_from(&self.examination.gtid_purged);
         for (name, is_on) in [
             ("log_bin", self.examination.log_bin),
@@ -76,6 +77,7 @@ impl Server {
         let reported = self.channels.iter().map(|channel| {
             let mut settings = ChannelSettings::default();
             settings.auto_position = true;
+            settings.heartbeat_period = Some(Duration::from_millis(100));
             settings.connecting = channel.io_started && now < channel.connected_at;
             settings
         });

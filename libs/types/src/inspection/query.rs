@@ -2,6 +2,7 @@
 //! through different clients, so results are passed as text.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::{ChannelSettings, ServerSettings};
 use crate::requirements::Version;
@@ -62,7 +63,8 @@ pub const VARIABLES: &[&str] = &[
 /// The statements for [`parse_channels`].
 pub const CHANNELS_QUERY: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.privilege_checks_user AS checks_user, \
      a.require_row_format AS row_format, a.require_table_primary_key_check AS primary_key, c.compression_algorithm AS compression, \
-     FLOOR(c.heartbeat_interval) AS heartbeat, IS_USED_LOCK('bloodraven.receiver_paused') AS paused_by \
+     FLOOR(c.heartbeat_interval) AS heartbeat, CAST(c.heartbeat_interval * 1000 AS UNSIGNED) AS heartbeat_ms, \
+     IS_USED_LOCK('bloodraven.receiver_paused') AS paused_by \
      FROM performance_schema.replication_applier_configuration a \
      JOIN performance_schema.replication_connection_configuration c USING (channel_name)";
 
@@ -209,6 +211,8 @@ fn parse_channel(row: &Row, configurations: &[Row]) -> Result<ChannelSettings, P
         if text(configuration, "name")? == channel.name {
             channel.options = parse_channel_options(configuration)?;
             channel.heartbeat_seconds = number(configuration, "heartbeat")?;
+            let period = number(configuration, "heartbeat_ms").ok().filter(|period| *period > 0);
+            channel.heartbeat_period = period.map(Duration::from_millis);
             channel.is_receiver_paused = configuration.get("paused_by").is_some_and(Option::is_some);
         }
     }

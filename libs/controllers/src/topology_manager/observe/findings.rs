@@ -1,5 +1,7 @@
 //! Everything that the topology manager knows about one site.
 
+use std::time::Duration;
+
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::{ProbeOutcome, SiteDetector};
@@ -13,6 +15,8 @@ pub(super) struct SiteFindings {
     pub(super) detector: SiteDetector,
     /// The last successful probe.
     pub(super) probe: Option<ProbeOutcome>,
+    /// How long that probe took.
+    pub(super) probe_time: Duration,
     /// The topology generation at which that probe began.
     pub(super) generation: Option<u64>,
     /// Whether the site has been probed since its metrics were reported.
@@ -40,6 +44,7 @@ impl SiteFindings {
         Self {
             detector: SiteDetector::from_status(site, status),
             probe: None,
+            probe_time: Duration::ZERO,
             generation: None,
             is_unreported: false,
             converged: None,

@@ -207,6 +207,11 @@ impl<P: Ports, B: Bus> LossDetector<P, B> {
         sight
     }
 
+    /// The last primary.
+    pub(super) const fn last_primary(&self) -> &LastPrimary {
+        &self.last
+    }
+
     /// When the primary was last seen to renew its write lease, if it has since it stopped responding.
     pub(super) const fn renewed_at(&self) -> Option<Duration> {
         self.lease.renewed_at()

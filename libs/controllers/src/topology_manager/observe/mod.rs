@@ -4,6 +4,8 @@ pub(super) mod account_check;
 mod data_problems;
 pub mod failover_slots;
 mod findings;
+mod host_check;
+mod inspections;
 mod keys;
 mod lease_watch;
 pub(super) mod log_monitor;

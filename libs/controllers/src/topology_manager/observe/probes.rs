@@ -1,12 +1,10 @@
-//! Probes and inspects one site. The probe task has its own interval and sessions, so that an unresponsive site cannot slow
+//! Probes one site. The probe task has its own interval and sessions, so that an unresponsive site cannot slow
 //! failure detection for another (report B38).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::durability;
-use bloodraven_failover::emergency::forecast::AccountProblems;
-use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Clock, Ports, ServerAddress};
@@ -15,12 +13,9 @@ use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::latest::Group;
 use tokio::sync::{Notify, watch};
 
-use super::account_check::AccountCheck;
-use super::table_comparison::TableComparison;
-use crate::common::inspection;
 use crate::common::probe::Prober;
 use crate::topology_manager::report::Report;
-use crate::topology_manager::routine::{ChangeCounter, ProbeSignal, Routine};
+use crate::topology_manager::routine::{ChangeCounter, ProbeSignal};
 use crate::topology_manager::site::{Site, SiteChange};
 use crate::topology_manager::steps::Generation;
 
@@ -52,7 +47,7 @@ impl<P: Ports> Site<P> {
             .max(Duration::from_millis(100));
         let clock = self.ctx.clock.clone();
         let mut due = clock.monotonic() + self.pace.offset(interval);
-        let (mut changes, mut probed_at) = (ChangeCounter::default(), Duration::ZERO);
+        let (mut changes, mut probed_at) = (ChangeCounter::new(self.changes.clone()), Duration::ZERO);
         let (mut prober, mut cleanup_at) = (Prober::default(), due);
         let mut recorded = recorded_primary(&self.group.borrow());
         let (cancel, releases) = (self.cancel.clone(), self.group.clone());
@@ -109,7 +104,7 @@ impl<P: Ports> Site<P> {
                 generation.resume_convergence();
             }
             if !self
-                .send_update(SiteChange::Probed(look, known.status.topology_generation))
+                .send_update(SiteChange::Probed(look, known.status.topology_generation, took))
                 .await
             {
                 break;
@@ -119,68 +114,11 @@ impl<P: Ports> Site<P> {
             }
         }
     }
-
-    /// Reads the site's commits and settings after successful probes. This is a task of its own, so that a statement
-    /// that hangs delays neither the probes nor the repairs.
-    pub(crate) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
-        let mut routine = Routine::new(self.pace.clone());
-        let (mut tables, mut accounts) = (TableComparison::default(), AccountCheck::default());
-        let mut reported = AccountProblems::default();
-        while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
-            let inspection = Box::pin(inspection::inspect_for_status(&self.ctx, &known, &self.site));
-            match slot.run(&self.ctx.clock, inspection).await {
-                Ok(mut found) => {
-                    if let Some(settings) = &mut found.settings {
-                        let problems = Box::pin(accounts.apply(&self.ctx, &known, &self.site, settings)).await;
-                        if std::mem::replace(&mut reported, problems.clone()) != problems {
-                            self.send_update(SiteChange::Accounts(problems)).await;
-                        }
-                    }
-                    if is_unremarkable(&found)
-                        && fitness::recorded_problems(&known, &self.site.name)
-                            .iter()
-                            .all(fitness::is_warning)
-                    {
-                        routine.record_healthy(signal, &known, self.ctx.clock.monotonic());
-                    }
-                    let has_responded = signals.borrow().has_responded;
-                    if has_responded && !self.send_update(SiteChange::Inspected(Box::new(found))).await {
-                        return;
-                    }
-                }
-                Err(error) => {
-                    tracing::debug!(group = %known.key, site = %self.site.name, %error, "could not read the site's settings")
-                }
-            }
-            match Box::pin(tables.advance(&self.ctx, &known, &self.site)).await {
-                Ok(Some(compared)) => _ = self.send_update(SiteChange::TablesCompared(compared)).await,
-                Ok(None) => {}
-                Err(error) => {
-                    tracing::debug!(group = %known.key, site = %self.site.name, %error, "could not compare the site's tables");
-                }
-            }
-        }
-    }
 }
 
 /// Whether spare acknowledgers may have moved to the site. If it is lost, commits wait until convergence brings them back.
 fn is_semi_sync_target(group: &Group, site: &SiteName) -> bool {
     durability::wait_count(&group.spec).is_some() && claim::live_run(group).is_some_and(|run| run.target_site == *site)
-}
-
-/// Whether an inspection shows none of the conditions that become a problem by lasting for several probes.
-fn is_unremarkable(inspection: &Inspection) -> bool {
-    let Inspection { commits, settings } = inspection;
-    let lacks_replicas = commits
-        .semi_sync
-        .is_some_and(|source| source.enabled && source.clients < source.wait_for);
-    let is_guarded = settings
-        .as_ref()
-        .is_some_and(|settings| settings.guard.is_none_or(|guard| guard.problem().is_none()));
-    let is_full = settings
-        .as_ref()
-        .is_some_and(|settings| settings.is_at_connection_limit);
-    commits.waiting.is_none() && !lacks_replicas && is_guarded && !is_full
 }
 
 /// The last failover and the active site.

@@ -39,6 +39,11 @@ struct PrimaryTables {
 }
 
 impl TableComparison {
+    /// Whether a comparison has begun and needs further calls.
+    pub(crate) const fn is_pending(&self) -> bool {
+        self.pending.is_some() || self.suspects.is_some()
+    }
+
     /// Returns the result once the replica has caught up with the primary's list of tables.
     pub(crate) async fn advance<P: Ports>(
         &mut self,

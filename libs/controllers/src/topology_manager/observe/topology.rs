@@ -1,5 +1,6 @@
 //! Combines what is known about a group's sites into `status.sites` and `status.activeSite`.
 
+mod host;
 mod inherited;
 mod status;
 
@@ -19,13 +20,14 @@ use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{SiteName, SiteState};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::inherited::Inherited;
 use super::data_problems;
 use super::findings::SiteFindings;
+use super::host_check::HostCheck;
 use super::loss_detector::LossDetector;
 use crate::common::pace::Pace;
 use crate::common::presence::ControllerPresence;
@@ -33,12 +35,13 @@ use crate::common::step_context::StepContext;
 use crate::topology_manager::context::{GroupContext, PresenceResponder};
 use crate::topology_manager::latest_probes::LatestProbes;
 use crate::topology_manager::report::{GaugeReset, Report, Reporter};
-use crate::topology_manager::routine::{ProbeSignal, Routine};
+use crate::topology_manager::routine::{Check, ProbeSignal, Routine};
 use crate::topology_manager::site::{SiteChange, SiteUpdate};
 
 pub(crate) struct Topology<P: Ports, B> {
     ctx: StepContext<P>,
     losses: LossDetector<P, B>,
+    host_check: HostCheck,
     report: Reporter,
     _reset: GaugeReset,
     group: watch::Receiver<Arc<Group>>,
@@ -97,6 +100,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             readers: Readers::new(first, ctx.clock.monotonic()),
             ctx,
             losses,
+            host_check: HostCheck::default(),
             report,
             _reset: reset,
             group,
@@ -104,7 +108,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             sites: sites.collect(),
             fitness: Tracker::new(first),
             inherited,
-            routine: Routine::new(pace.clone()),
+            routine: Routine::new(Check::Status, pace.clone()),
             changes: 0,
             can_commit: false,
             updates,
@@ -143,21 +147,32 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                     break;
                 }
                 () = self.losses.wait_for_turn(&key) => continue,
+                response = self.host_check.run(&self.ctx) => Either::Left(response),
                 update = news.recv() => match update {
-                    Some(update) => update,
+                    Some(update) => Either::Right(update),
                     None => break,
                 },
             };
             if self.group.has_changed().is_err() {
                 break;
             }
-            self.apply_update(update);
+            let host_response = match update {
+                Either::Left(response) => Some(response),
+                Either::Right(update) => {
+                    self.apply_update(update);
+                    None
+                }
+            };
             // The sites are probed together, so their updates often arrive together.
             for _ in 0..news.len() {
                 news.try_recv().into_iter().for_each(|update| self.apply_update(update));
             }
             let group = self.group.borrow().clone();
+            if let Some(response) = host_response {
+                self.apply_host_check(&group, response);
+            }
             let sight = Box::pin(self.losses.evaluate_primary(&group, &mut self.sites, &self.fitness)).await;
+            self.schedule_host_check(&group, &sight);
             let has_changed = self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;
@@ -184,12 +199,27 @@ impl<P: Ports, B: Bus> Topology<P, B> {
     }
 
     fn apply_update(&mut self, SiteUpdate { site: name, change }: SiteUpdate) {
-        self.changes += u64::from(!matches!(change, SiteChange::Probed(..)));
+        let is_routine = match &change {
+            SiteChange::Probed(..) => true,
+            SiteChange::Inspected(found) => {
+                found.settings.is_none() && found.commits.waiting.is_none() && self.can_commit
+            }
+            _ => false,
+        };
+        self.changes += u64::from(!is_routine);
         let Some(site) = self.sites.get_mut(&name) else { return };
         let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
         match change {
-            SiteChange::Probed(look, generation) => self.apply_probe(&name, look, generation),
+            SiteChange::Probed(look, generation, took) => {
+                if matches!(look, ProbeOutcome::Responded(_)) {
+                    site.probe_time = took;
+                }
+                self.apply_probe(&name, look, generation);
+            }
             SiteChange::Inspected(inspection) => {
+                if let Some(settings) = &inspection.settings {
+                    site.detector.record_channel_settings(&settings.channels);
+                }
                 self.fitness
                     .record_inspection(&group, &name, *inspection, clock.now(), clock.monotonic());
             }
@@ -248,10 +278,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         }
         let (now, monotonic) = (self.ctx.clock.now(), self.ctx.clock.monotonic());
         if detector.record_probe(&spec, site, &look, now, monotonic) {
-            let after = detector.status().state;
-            tracing::info!(group = %group.key, site = %name, from = %before, to = %after, "state transition");
-            let (site, from, to) = (name, before, after);
-            (self.report)(&group.key, Report::Transition { site, from, to });
+            report_transition(&self.report, &group, name, before, detector.status().state);
         }
         self.changes += u64::from(summary != summarize(detector));
         findings.is_unreported = true;
@@ -276,6 +303,11 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             }
         }
     }
+}
+
+fn report_transition(report: &Reporter, group: &Group, site: &SiteName, from: SiteState, to: SiteState) {
+    tracing::info!(group = %group.key, %site, %from, %to, "state transition");
+    report(&group.key, Report::Transition { site, from, to });
 }
 
 /// Whether the replica can only be recovered by a reclone.

@@ -96,13 +96,18 @@ impl<P: Ports> Maintenance<P> {
         let mut last_logged = None;
         loop {
             let known = group.borrow_and_update().clone();
-            let has_primary =
-                bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner).is_some();
-            let kept = if has_primary {
+            let primary = bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner);
+            let has_primary = primary.is_some();
+            let kept = if let Some(primary) = primary {
                 let Some(slot) = cancel.run_until_cancelled(pace.background_slot()).await else {
                     break;
                 };
-                let reconcile = Box::pin(schedule::reconcile(&self.ctx, &known.key, &self.owner));
+                let reconcile = Box::pin(async {
+                    if schedule::is_current(&self.ctx, &known, primary).await {
+                        return Ok(Vec::new());
+                    }
+                    schedule::reconcile(&self.ctx, &known.key, &self.owner).await
+                });
                 slot.run(&self.ctx.clock, reconcile).await
             } else {
                 Ok(Vec::new())

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::common::step_context::StepContext;
 use crate::replica::{self, PassError};
-use crate::topology_manager::routine::{ProbeSignal, Routine};
+use crate::topology_manager::routine::{Check, ProbeSignal, Routine};
 use crate::topology_manager::site::{Site, SiteChange};
 use crate::topology_manager::steps::{Generation, Step};
 
@@ -22,8 +22,11 @@ impl<P: Ports> Site<P> {
     /// Reconciles the site's replication source and semi-sync settings after successful probes, until cancelled or
     /// until the probe task stops.
     pub(crate) async fn run_convergence(self, mut signals: watch::Receiver<ProbeSignal>, generation: Generation) {
-        let mut routine = Routine::new(self.pace.clone());
-        while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
+        let mut routine = Routine::new(Check::Configuration, self.pace.clone());
+        while let Some((slot, signal, known)) = self
+            .next_check(&mut signals, |signal, known, now| routine.is_due(signal, known, now))
+            .await
+        {
             let Some(primary) = unclaimed_primary(&known) else {
                 if let Some(primary) = blocked_primary_under_claim(&known) {
                     Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation)).await;

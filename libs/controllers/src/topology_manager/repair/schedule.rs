@@ -76,6 +76,23 @@ pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &s
     Ok(enabled)
 }
 
+/// Whether the primary runs exactly the events that this copy of the group records, so that [`reconcile`] has nothing to do.
+/// Unlike that, this sends no request to the API server.
+pub(super) async fn is_current<P: Ports>(ctx: &StepContext<P>, group: &Group, primary: &SiteName) -> bool {
+    let recorded = group.status.event_schedule.as_deref();
+    let Some(recorded) = recorded.filter(|recorded| recorded.site == *primary && recorded.disabled.is_empty()) else {
+        return false;
+    };
+    let check = async {
+        let mut session = ctx.sessions.take(&address(group, primary).ok()?).await.ok()?;
+        let firing = rule::enabled_event_names(&session.scheduled_events().await.ok()?);
+        let can_fire = firing.is_empty() || session.read_guard_state().await.ok()?.scheduler_on;
+        ctx.sessions.put(session);
+        Some(can_fire && firing == recorded.enabled)
+    };
+    check.await == Some(true)
+}
+
 /// Enables the events. Returns the names of those enabled, and of those that failed with the reason.
 async fn enable_events<S: DatabaseSession>(
     session: &mut Locked<S>,

@@ -170,7 +170,7 @@ impl LocalServer<'_> {
         let change = format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', SOURCE_PASSWORD = '{}', \
              SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, \
-             SOURCE_HEARTBEAT_PERIOD = 1",
+             SOURCE_HEARTBEAT_PERIOD = 0.1",
             source.host, source.port, source.account.user, source.account.password
         );
         self.execute(&mut conn, &change).await?;

@@ -153,7 +153,11 @@ impl DatabaseSession for SimSession {
     }
 
     async fn settings(&mut self) -> Result<ServerSettings, DatabaseError> {
-        self.inspect(|server, _| server.reported_settings()).await
+        self.inspect(|server, now| server.reported_settings(now)).await
+    }
+
+    async fn last_unlogged_session(&mut self) -> Result<Option<bloodraven_types::Timestamp>, DatabaseError> {
+        self.inspect(|server, _| server.settings.last_unlogged_session).await
     }
 
     async fn channel_settings(&mut self) -> Result<Vec<ChannelSettings>, DatabaseError> {

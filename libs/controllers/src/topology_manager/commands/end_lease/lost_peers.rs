@@ -13,7 +13,8 @@ use bloodraven_types::lease::Consented;
 use super::{LeaseRevocation, PROBE_TIMEOUT, candidates};
 use crate::common::probe;
 
-/// A replica that has heard from the primary within this time disproves the confirmation. Heartbeats are sent every second.
+/// A replica that has heard from the primary within this time disproves the confirmation. Heartbeats are at most a second
+/// apart.
 const MAX_CONTACT_AGE: Duration = Duration::from_millis(2_500);
 
 impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {

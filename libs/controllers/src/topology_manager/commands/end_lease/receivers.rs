@@ -20,7 +20,7 @@ use crate::common::time::timeout;
 const LEAD_TIME: Duration = Duration::from_secs(3);
 /// With less time than this, the attempt would only be cancelled.
 const MIN_LEAD_TIME: Duration = Duration::from_millis(1_500);
-/// A connected receiver has lost contact after this long without an event. Heartbeats are sent every second.
+/// A connected receiver has lost contact after this long without an event. Heartbeats are at most a second apart.
 const MAX_SILENCE: Duration = Duration::from_millis(1_200);
 
 impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {

@@ -180,11 +180,16 @@ impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
     /// The site that accepts writes, among the possible primaries: the site reported lost, the active site in the
     /// status, and the lease holder.
     async fn find_writable_site(&mut self, group: &Group, holder: Option<&SiteName>) -> Option<SiteName> {
-        let may_be: BTreeSet<&SiteName> = [&self.given.command.source, &group.status.active_site]
+        let mut may_be: BTreeSet<&SiteName> = [&self.given.command.source, &group.status.active_site]
             .into_iter()
             .flatten()
             .chain(holder)
             .collect();
+        let silent = self
+            .waits
+            .latest_probes
+            .silent_host(&group.key, self.ctx.clock.monotonic());
+        self.unresponsive.extend(silent.filter(|site| may_be.remove(site)));
         let run = group.status.emergency.as_deref();
         let responds = run.is_some_and(|run| run.cause == EmergencyCause::NoWriter);
         let limit = if responds {

@@ -9,6 +9,7 @@ mod cache;
 mod clocks;
 mod cut;
 mod fixture;
+mod frozen;
 mod killed;
 mod outages;
 mod semi_sync;
