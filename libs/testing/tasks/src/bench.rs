@@ -33,7 +33,7 @@ pub enum BenchKind {
     /// `cargo xtask images --from-packages`.
     NodeLoss(NodeLoss),
     /// Measure what many groups cost the controllers: at rest, when half of them lose their primary, and when no site
-    /// responds. MySQL and the sidecars are simulated; the controllers, NATS and the API server are real.
+    /// responds. Their servers and sidecars are simulated. One real group shows the cost on a primary and of the sidecars.
     Fleet(Fleet),
     /// Count the errors that sysbench, SQLAlchemy, Django, HikariCP and `mysql_async` get in planned failovers, through
     /// two proxies and through the Service, and in a rolling restart of the proxies. It names the Debian packages that
@@ -53,6 +53,17 @@ pub enum BenchKind {
         #[arg(long, value_delimiter = ',', default_value = "200,2000", value_parser = clap::value_parser!(u32).range(1..=10_000))]
         megabytes: Vec<u32>,
     },
+}
+
+/// The options of the benchmarks that can measure another release too.
+#[derive(Debug, Args)]
+pub struct Comparison {
+    /// Also measure the release in this checkout. Its binaries must be in its `target/release`; `node-loss` uses its charts.
+    #[arg(long, value_name = "DIRECTORY")]
+    pub baseline: Option<PathBuf>,
+    /// Also write the results to this file.
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
 }
 
 /// The options of `cargo xtask bench clients`.
@@ -78,6 +89,9 @@ pub struct ProxyOverhead {
     /// Also measure this MySQL Router binary.
     #[arg(long, value_name = "PATH")]
     pub router: Option<PathBuf>,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
 }
 
 /// The options of `cargo xtask bench fleet`.
@@ -89,6 +103,21 @@ pub struct Fleet {
     /// How long each steady state is measured. Routine checks of 1,000 groups repeat every 100 seconds.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub seconds: u64,
+    /// Measure only this part.
+    #[arg(long, value_enum)]
+    pub only: Option<FleetPart>,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
+}
+
+/// The parts of `cargo xtask bench fleet`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FleetPart {
+    /// What one real group at rest costs its primary and, with its sidecars, the API server.
+    OneGroup,
+    /// What the simulated groups cost the controllers.
+    ManyGroups,
 }
 
 /// The options of `cargo xtask bench switchover`.

@@ -1,8 +1,8 @@
 //! The command lines of the tasks that need three Kubernetes nodes.
 
-use std::path::PathBuf;
-
 use clap::{Args, ValueEnum};
+
+use crate::bench::Comparison;
 
 /// The cluster to use.
 #[derive(Debug, Args)]
@@ -77,7 +77,28 @@ pub struct NodeLoss {
     /// Power losses for each case.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub runs: u16,
-    /// Also write the results to this file.
-    #[arg(long, value_name = "FILE")]
-    pub json: Option<PathBuf>,
+    /// Measure only these cases.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub only: Vec<NodeLossCase>,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
+    /// The baseline's image. It is measured on a cluster of its own.
+    #[arg(long, value_name = "IMAGE", default_value = "bloodraven:baseline")]
+    pub baseline_image: String,
+}
+
+/// The cases of `cargo xtask bench node-loss`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum NodeLossCase {
+    /// `SemiSync`, with the default settings.
+    SemiSync,
+    /// `SemiSync`, with a `pollInterval` of 250 ms.
+    FastPolling,
+    /// `SemiSync`, and every controller's leader dies with the node.
+    SemiSyncWithLeaders,
+    /// `Async`, within the cooldown.
+    Async,
+    /// The same, and every controller's leader dies with the node.
+    AsyncWithLeaders,
 }

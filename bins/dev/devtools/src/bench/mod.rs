@@ -7,6 +7,7 @@
 pub(crate) mod backup;
 mod chart;
 mod clients;
+pub(crate) mod comparison;
 pub(crate) mod fleet;
 mod floor;
 mod orchestrator;
@@ -29,18 +30,11 @@ use crate::demo::interruption;
 pub(crate) fn run(workspace: &Workspace, options: &Switchover) -> anyhow::Result<()> {
     let setups = list_setups(options);
     ensure!(!setups.is_empty(), "a cache is only measured with --rtt 0");
-    let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     let mut results = Results::default();
     for setup in setups {
         let _heartbeat = Heartbeat::begin("measuring failovers");
         eprintln!("measuring {setup}");
-        // Dropping the future stops everything that it started.
-        let cases = runtime.block_on(async {
-            tokio::select! {
-                cases = Box::pin(switchover::measure(workspace, setup, options)) => cases,
-                signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
-            }
-        });
+        let cases = block_on(switchover::measure(workspace, setup, options));
         results
             .cases
             .extend(cases.with_context(|| format!("measuring {setup}"))?);
@@ -57,6 +51,18 @@ pub(crate) fn run(workspace: &Workspace, options: &Switchover) -> anyhow::Result
         "a write was lost, or two sites accepted writes at once"
     );
     Ok(())
+}
+
+/// Runs `work` until it ends or the user interrupts it. Dropping it stops everything that it started.
+fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let work = Box::pin(work);
+    let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
+    runtime.block_on(async {
+        tokio::select! {
+            outcome = work => outcome,
+            signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
+        }
+    })
 }
 
 fn list_setups(options: &Switchover) -> Vec<Setup> {

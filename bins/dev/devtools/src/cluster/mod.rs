@@ -12,11 +12,14 @@ mod secrets;
 mod test;
 mod writer;
 
+use std::path::Path;
+
 use anyhow::bail;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::nodes::{NodeAction, NodeLoss, ThreeNodes};
 use bloodraven_tasks::{Workspace, cli};
 
+use crate::bench::comparison::compare;
 use client::Client;
 use images::Images;
 use local::Cluster;
@@ -58,7 +61,21 @@ pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<
 
 /// Runs `cargo xtask bench node-loss`.
 pub(crate) fn bench_node_loss(workspace: &Workspace, options: &NodeLoss) -> anyhow::Result<()> {
-    with_three_nodes(workspace, &options.cluster, &[], |bed| nodes::bench::run(bed, options))
+    let baseline = ThreeNodes {
+        image: options.baseline_image.clone(),
+        running: None,
+    };
+    compare(workspace, &options.comparison, |release| {
+        let cluster = if release.is_baseline {
+            &baseline
+        } else {
+            &options.cluster
+        };
+        with_charts_on_three_nodes(workspace, &release.checkout, cluster, &[], |bed| {
+            nodes::bench::run(bed, options)
+        })
+    })
+    .map(drop)
 }
 
 /// Installs both charts on three nodes and runs `work`. A cluster that was started for this is removed afterwards.
@@ -68,6 +85,17 @@ fn with_three_nodes(
     group_values: &[&str],
     work: impl FnOnce(&Testbed<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    with_charts_on_three_nodes(workspace, workspace.root(), options, group_values, work)
+}
+
+/// Like [`with_three_nodes`], with the charts of any checkout.
+fn with_charts_on_three_nodes<T>(
+    workspace: &Workspace,
+    checkout: &Path,
+    options: &ThreeNodes,
+    group_values: &[&str],
+    work: impl FnOnce(&Testbed<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let images = Images::from_local_build(workspace, &options.image)?;
     let cluster = match &options.running {
         Some(name) => Cluster::attach(name)?,
@@ -75,13 +103,14 @@ fn with_three_nodes(
     };
     let _heartbeat = Heartbeat::begin("working on three nodes");
     let outcome = Client::new(workspace, &cluster.kubeconfig())
+        .map(|client| client.with_charts_of(checkout))
         .and_then(|client| work(&Testbed::install(&cluster, &client, &images, group_values)?));
     let down = if options.running.is_some() {
         Ok(())
     } else {
         cluster.down()
     };
-    outcome.and(down)
+    outcome.and_then(|result| down.map(|()| result))
 }
 
 fn up(name: &str, nodes: u8, images: &Images) -> anyhow::Result<Cluster> {

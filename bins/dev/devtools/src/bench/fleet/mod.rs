@@ -9,6 +9,7 @@
 
 mod group;
 mod objects;
+mod one_group;
 mod protocol;
 mod sidecars;
 mod statements;
@@ -21,9 +22,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bloodraven_kubernetes::{GroupEvent, watch_groups};
 use bloodraven_messages::latest::{SubjectFilter, decode};
-use bloodraven_stack::{Component, Stack, StackOptions, is_followed};
+use bloodraven_stack::{Component, Stack, is_followed};
 use bloodraven_tasks::Workspace;
-use bloodraven_tasks::bench::Fleet;
+use bloodraven_tasks::bench::{Fleet, FleetPart};
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::SiteState;
 use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome};
@@ -34,8 +35,10 @@ use tokio::task::JoinSet;
 
 use self::group::{SITES, SimulatedGroup};
 use self::objects::Objects;
+use self::one_group::OneGroup;
 use self::usage::{Cost, Usage};
-use crate::demo::interruption;
+use super::block_on;
+use super::comparison::{Release, compare};
 
 /// How long the whole fleet may take to reach a state.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(900);
@@ -46,6 +49,14 @@ const SETTLING_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Serialize)]
 struct Results {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    one_group: Option<OneGroup>,
+    #[serde(flatten)]
+    many_groups: Option<ManyGroups>,
+}
+
+#[derive(Debug, Serialize)]
+struct ManyGroups {
     groups: u16,
     at_rest: Cost,
     primaries_lost: MassFailover,
@@ -75,32 +86,28 @@ struct MassFailover {
 pub(crate) fn run(workspace: &Workspace, options: &Fleet) -> anyhow::Result<()> {
     bloodraven_service::limits::raise_open_file_limit()?;
     let _heartbeat = Heartbeat::begin("measuring the fleet");
-    let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
-    let results = runtime.block_on(async {
-        tokio::select! {
-            results = Box::pin(measure(workspace, options)) => results,
-            signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
-        }
+    let includes = |part| options.only.is_none_or(|only| only == part);
+    let period = Duration::from_secs(options.seconds);
+    let results = compare(workspace, &options.comparison, |release| {
+        let one_group = includes(FleetPart::OneGroup).then(|| block_on(one_group::measure(release, period)));
+        let one_group = one_group.transpose()?;
+        let many_groups = includes(FleetPart::ManyGroups).then(|| block_on(measure(release, options)));
+        Ok(Results {
+            one_group,
+            many_groups: many_groups.transpose()?,
+        })
     })?;
-    println!("{}", serde_json::to_string_pretty(&results)?);
-    let lost = &results.primaries_lost;
+    let lost = results.many_groups.map(|many| many.primaries_lost);
     ensure!(
-        lost.false_failovers + lost.records_out_of_order + lost.overlaps == 0,
+        lost.is_none_or(|lost| lost.false_failovers + lost.records_out_of_order + lost.overlaps == 0),
         "a guarantee was violated; see primaries_lost"
     );
     Ok(())
 }
 
-async fn measure(workspace: &Workspace, options: &Fleet) -> anyhow::Result<Results> {
-    let stack = Box::pin(Stack::up(StackOptions {
-        binary_dir: Some(workspace.programs()),
-        checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::for_tool("fleet")
-            .with_async()
-            .with_manual_rejoin()
-            .with_cooldown()
-    }))
-    .await?;
+async fn measure(release: &Release, options: &Fleet) -> anyhow::Result<ManyGroups> {
+    let setup = release.stack_options("fleet").with_async().with_manual_rejoin();
+    let stack = Box::pin(Stack::up(setup.with_cooldown())).await?;
     stack.wait_until_settled().await?;
     let objects = Objects::connect(&stack).await?;
     let baseline = Usage::during(&stack, &objects, BASELINE_PERIOD).await?;
@@ -154,7 +161,7 @@ async fn measure(workspace: &Workspace, options: &Fleet) -> anyhow::Result<Resul
     let unknown = groups.iter().find_map(|group| group.lock().unknown_statement.clone());
     ensure!(unknown.is_none(), "the simulated servers cannot execute {unknown:?}");
     let logs = Component::ALL.into_iter().flat_map(|program| stack.logs(program));
-    let results = Results {
+    let results = ManyGroups {
         groups: options.groups,
         at_rest,
         primaries_lost,

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::objects::Objects;
 
 /// Linux reports processor time in hundredths of a second.
-const MILLISECONDS_PER_TICK: f64 = 10.0;
+pub(super) const MILLISECONDS_PER_TICK: f64 = 10.0;
 
 /// What all controllers used during a period.
 #[derive(Debug, Serialize)]
@@ -89,10 +89,13 @@ pub(super) fn memory_mib(stack: &Stack, field: &str) -> anyhow::Result<BTreeMap<
 
 /// Each controller's processor time in user and kernel mode.
 fn read_ticks(stack: &Stack) -> anyhow::Result<BTreeMap<&'static str, f64>> {
-    read_controllers(stack, "stat", |stat| {
-        let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
-        times.map(|ticks| ticks.parse::<f64>().ok()).sum()
-    })
+    read_controllers(stack, "stat", parse_ticks)
+}
+
+/// The processor time in a `/proc/<pid>/stat`.
+pub(super) fn parse_ticks(stat: &str) -> Option<f64> {
+    let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+    times.map(|ticks| ticks.parse::<f64>().ok()).sum()
 }
 
 fn read_controllers<T>(

@@ -21,9 +21,10 @@ use mysql_async::prelude::Queryable;
 use serde::Serialize;
 
 use self::drivers::{Application, DRIVERS, Pooling, run_sysbench};
+use super::block_on;
 use super::clients::{Probe, create_probe_table};
+use super::comparison::Release;
 use super::switchover::{HOME, REMOTE};
-use crate::demo::interruption;
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -45,7 +46,7 @@ struct ClientResult {
 /// Runs `bench clients`. Fails if a client of the proxy got an error, or an acknowledged row is missing.
 pub(crate) fn run(workspace: &Workspace, options: &Clients) -> anyhow::Result<()> {
     let (results, restart) = block_on(async {
-        let stack = start(stack_options(workspace, 2)).await?;
+        let stack = start(stack_options(&Release::current(workspace), 2)).await?;
         let mut results = measure(&stack, "proxy", &stack.proxy_addresses(), options.failovers).await?;
         results.extend(measure(&stack, "service", &[stack.service()], options.failovers).await?);
         let (restart, rows) = restarts::measure(&stack).await?;
@@ -81,26 +82,9 @@ pub(crate) fn run(workspace: &Workspace, options: &Clients) -> anyhow::Result<()
     Ok(())
 }
 
-/// Dropping `work` stops everything that it started.
-fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let work = Box::pin(work);
-    tokio::runtime::Runtime::new()?.block_on(async {
-        tokio::select! {
-            outcome = work => outcome,
-            signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
-        }
-    })
-}
-
-fn stack_options(workspace: &Workspace, proxies: usize) -> StackOptions {
-    StackOptions {
-        binary_dir: Some(workspace.programs()),
-        checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::for_tool("bench")
-            .with_async()
-            .with_manual_rejoin()
-            .with_proxies(proxies)
-    }
+fn stack_options(release: &Release, proxies: usize) -> StackOptions {
+    let options = release.stack_options("bench");
+    options.with_async().with_manual_rejoin().with_proxies(proxies)
 }
 
 async fn start(options: StackOptions) -> anyhow::Result<Stack> {

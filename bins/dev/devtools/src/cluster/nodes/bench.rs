@@ -3,20 +3,34 @@
 //! A NATS server always dies with the node. `Async` is measured within the cooldown, and `SemiSync` outside it.
 
 use anyhow::{Context, ensure};
-use bloodraven_tasks::nodes::NodeLoss;
+use bloodraven_tasks::nodes::{NodeLoss, NodeLossCase};
 use bloodraven_types::components::CONTROLLERS;
 use bloodraven_types::enums::Durability;
+use clap::ValueEnum as _;
 use serde::Serialize;
 use serde_json::json;
 
 use super::clients::{Clients, Experience};
 use super::testbed::Testbed;
 
+/// The results of all cases.
 #[derive(Serialize)]
-struct Case {
+pub(crate) struct Results {
+    cases: Vec<Case>,
+}
+
+#[derive(Clone, Copy, Serialize)]
+struct Setup {
     durability: Durability,
+    poll_interval: &'static str,
     /// Whether every controller's leader dies with the node. Otherwise none does.
     leaders_on_node: bool,
+}
+
+#[derive(Serialize)]
+struct Case {
+    #[serde(flatten)]
+    setup: Setup,
     write_outage_ms: Spread,
     /// The longest of all runs.
     read_outage_ms: u128,
@@ -30,41 +44,59 @@ struct Spread {
     max: f64,
 }
 
-/// Measures every case and prints the results. Fails if a guarantee was violated.
-pub(crate) fn run(bed: &Testbed<'_>, options: &NodeLoss) -> anyhow::Result<()> {
-    let mut cases = Vec::new();
-    for durability in [Durability::SemiSync, Durability::Async] {
-        for leaders_on_node in [false, true] {
-            let runs = (0..options.runs).map(|_| measure(bed, durability, leaders_on_node));
-            let runs = runs.collect::<anyhow::Result<Vec<_>>>()?;
-            let mut outages: Vec<f64> = runs.iter().map(|run| run.writes.write_outage_ms.round()).collect();
-            outages.sort_by(f64::total_cmp);
-            let (&p50, &max) = outages
-                .get(outages.len() / 2)
-                .zip(outages.last())
-                .context("there was no run")?;
-            cases.push(Case {
-                durability,
-                leaders_on_node,
-                write_outage_ms: Spread { p50, max },
-                read_outage_ms: runs
-                    .iter()
-                    .map(|run| run.read_outage.as_millis())
-                    .max()
-                    .unwrap_or_default(),
-                gone: runs.iter().map(|run| run.writes.gone + run.writes.stolen).sum(),
-            });
+impl Setup {
+    const fn of(case: NodeLossCase) -> Self {
+        let (durability, poll_interval, leaders_on_node) = match case {
+            NodeLossCase::SemiSync => (Durability::SemiSync, "1s", false),
+            NodeLossCase::FastPolling => (Durability::SemiSync, "250ms", false),
+            NodeLossCase::SemiSyncWithLeaders => (Durability::SemiSync, "1s", true),
+            NodeLossCase::Async => (Durability::Async, "1s", false),
+            NodeLossCase::AsyncWithLeaders => (Durability::Async, "1s", true),
+        };
+        Self {
+            durability,
+            poll_interval,
+            leaders_on_node,
         }
     }
-    let results = format!("{:#}\n", json!({ "cases": cases }));
-    print!("{results}");
-    if let Some(path) = &options.json {
-        std::fs::write(path, results).with_context(|| format!("writing {}", path.display()))?;
-    }
-    Ok(())
 }
 
-fn measure(bed: &Testbed<'_>, durability: Durability, leaders_on_node: bool) -> anyhow::Result<Experience> {
+/// Measures the cases. Fails if a guarantee was violated.
+pub(crate) fn run(bed: &Testbed<'_>, options: &NodeLoss) -> anyhow::Result<Results> {
+    let is_wanted = |case: &&NodeLossCase| options.only.is_empty() || options.only.contains(case);
+    let cases = NodeLossCase::value_variants().iter().filter(is_wanted);
+    let cases = cases.map(|case| measure_case(bed, Setup::of(*case), options.runs));
+    let cases = cases.collect::<anyhow::Result<_>>()?;
+    bed.patch(&json!({ "spec": { "pollInterval": null } }))?;
+    Ok(Results { cases })
+}
+
+fn measure_case(bed: &Testbed<'_>, setup: Setup, runs: u16) -> anyhow::Result<Case> {
+    bed.patch(&json!({ "spec": { "pollInterval": setup.poll_interval } }))?;
+    let runs = (0..runs)
+        .map(|_| measure(bed, setup))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let mut outages: Vec<f64> = runs.iter().map(|run| run.writes.write_outage_ms.round()).collect();
+    outages.sort_by(f64::total_cmp);
+    let (&p50, &max) = outages
+        .get(outages.len() / 2)
+        .zip(outages.last())
+        .context("there was no run")?;
+    let read_outages = runs.iter().map(|run| run.read_outage.as_millis());
+    Ok(Case {
+        setup,
+        write_outage_ms: Spread { p50, max },
+        read_outage_ms: read_outages.max().unwrap_or_default(),
+        gone: runs.iter().map(|run| run.writes.gone + run.writes.stolen).sum(),
+    })
+}
+
+fn measure(bed: &Testbed<'_>, setup: Setup) -> anyhow::Result<Experience> {
+    let Setup {
+        durability,
+        poll_interval,
+        leaders_on_node,
+    } = setup;
     bed.configure(durability, "0s")?;
     bed.gather_leaders(bed.primary()?.1)?;
     if !leaders_on_node {
@@ -88,7 +120,7 @@ fn measure(bed: &Testbed<'_>, durability: Durability, leaders_on_node: bool) -> 
     let run = clients.finish()?;
     let Experience { writes, read_outage } = &run;
     eprintln!(
-        "{durability}, leaders on the node: {leaders_on_node}: no writes for {:.0} ms, no reads for {} ms",
+        "{durability}, polls every {poll_interval}, leaders on the node: {leaders_on_node}: no writes for {:.0} ms, no reads for {} ms",
         writes.write_outage_ms,
         read_outage.as_millis()
     );
