@@ -29,6 +29,9 @@ pub trait CommandHandler: Send + Sync + 'static {
     /// The names of the commands that this controller executes.
     const COMMANDS: &'static [&'static str];
 
+    /// Whether an emergency failover needs the connections that [`Self::warm_connections`] opens.
+    const WARMS_FOR_EMERGENCIES: bool = false;
+
     /// Executes a command. Once cancelled, it stops at its next cancellation check.
     fn execute(
         &self,
@@ -56,8 +59,9 @@ pub trait Receipt: Send + 'static {
 pub struct AnnouncedRecord {
     about: RunRef,
     is_live: bool,
-    /// The write outage has not started, so there is time to open sessions.
-    before_the_outage: bool,
+    is_emergency: bool,
+    /// No command needs a session yet, so there is time to open them.
+    can_warm: bool,
 }
 
 /// An input to one group's command loop.
@@ -119,7 +123,8 @@ impl<R> CommandInput<R> {
         let record = AnnouncedRecord {
             about,
             is_live: !run.phase.is_terminal(),
-            before_the_outage: !run.phase.needs_claim() && run.result.is_none(),
+            is_emergency: false,
+            can_warm: !run.phase.needs_claim() && run.result.is_none(),
         };
         (Route::of(&record.about, false), Self::Record(record))
     }
@@ -129,7 +134,8 @@ impl<R> CommandInput<R> {
         let record = AnnouncedRecord {
             about,
             is_live: run.is_live(),
-            before_the_outage: run.phase == EmergencyPhase::WaitingForLease,
+            is_emergency: true,
+            can_warm: matches!(run.phase, EmergencyPhase::Revoking | EmergencyPhase::WaitingForLease),
         };
         (Route::of(&record.about, true), Self::Record(record))
     }
@@ -177,7 +183,7 @@ pub async fn serve<W: CommandHandler, B: Bus, R: Receipt>(
     count: CommandCounter<'_>,
 ) {
     let commands = CommandLoop { work, bus, count };
-    let mut slot = CommandSlot::default();
+    let (mut slot, mut warmed) = (CommandSlot::default(), None);
     let mut running = FuturesUnordered::<RunningCommand<'_>>::new();
     let mut input = std::pin::pin!(input.fuse());
     loop {
@@ -196,7 +202,12 @@ pub async fn serve<W: CommandHandler, B: Bus, R: Receipt>(
             Some(CommandInput::Idle) => {}
             Some(CommandInput::Record(record)) => {
                 slot.handle_record(&record.about, record.is_live);
-                if record.is_live && record.before_the_outage {
+                // Each attempt reads the group, which hundreds of simultaneous failovers cannot afford to repeat.
+                let is_wanted = record.can_warm
+                    && (!record.is_emergency
+                        || W::WARMS_FOR_EMERGENCIES
+                            && warmed.replace(record.about.run_id) != Some(record.about.run_id));
+                if record.is_live && is_wanted {
                     // Runs concurrently, so that an unresponsive site does not delay the commands.
                     running.push(
                         async move {

@@ -31,10 +31,34 @@ pub struct Pace {
     /// Shared only by the tasks of one group.
     site_check: Arc<Semaphore>,
     /// Whether the group's emergency failover waits for its turn. Likewise.
-    is_queued: Arc<AtomicBool>,
+    queue: Arc<QueueMark>,
     group_count: Arc<AtomicUsize>,
     /// The group's place within any period, in units of 2^-32.
     phase: u32,
+}
+
+/// One group's place among those that wait for their turn to fail over.
+#[derive(Debug, Default)]
+struct QueueMark {
+    is_queued: AtomicBool,
+    /// How many of the process's groups are queued.
+    length: Arc<AtomicUsize>,
+}
+
+impl QueueMark {
+    fn set(&self, is_queued: bool) {
+        match (self.is_queued.swap(is_queued, Ordering::Relaxed), is_queued) {
+            (false, true) => _ = self.length.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.length.fetch_sub(1, Ordering::Relaxed),
+            (false, false) | (true, true) => {}
+        }
+    }
+}
+
+impl Drop for QueueMark {
+    fn drop(&mut self) {
+        self.set(false);
+    }
 }
 
 /// Permission for one piece of background work.
@@ -58,7 +82,7 @@ impl Default for Pace {
         Self {
             background: Arc::new(Semaphore::new(BACKGROUND_CONCURRENCY)),
             site_check: Arc::new(Semaphore::new(1)),
-            is_queued: Arc::default(),
+            queue: Arc::default(),
             group_count: Arc::default(),
             phase: 0,
         }
@@ -72,7 +96,10 @@ impl Pace {
         Self {
             phase: self.phase.wrapping_add(GOLDEN_STEP),
             site_check: Arc::new(Semaphore::new(1)),
-            is_queued: Arc::default(),
+            queue: Arc::new(QueueMark {
+                is_queued: AtomicBool::new(false),
+                length: Arc::clone(&self.queue.length),
+            }),
             ..self.clone()
         }
     }
@@ -98,13 +125,19 @@ impl Pace {
 
     /// Records whether the group's emergency failover waits for its turn.
     pub fn set_queued(&self, is_queued: bool) {
-        self.is_queued.store(is_queued, Ordering::Relaxed);
+        self.queue.set(is_queued);
     }
 
     /// Whether the group should do as little as possible. Hundreds of queued groups that kept connecting to their lost
     /// primaries would leave no time for the failovers that they are waiting for.
     pub fn is_dormant(&self) -> bool {
-        self.is_large_fleet() && self.is_queued.load(Ordering::Relaxed)
+        self.is_large_fleet() && self.queue.is_queued.load(Ordering::Relaxed)
+    }
+
+    /// Whether groups of a large fleet are without a primary while they wait for their turn. Work that only confirms the
+    /// health of other groups is then put off.
+    pub fn is_congested(&self) -> bool {
+        self.is_large_fleet() && self.queue.length.load(Ordering::Relaxed) > 0
     }
 
     /// Whether background work would have to wait now.
@@ -171,6 +204,18 @@ mod tests {
     fn intervals_grow_with_the_fleet_up_to_a_limit() {
         let stretched = [1, 149, 150, 1_000, 5_000].map(|count| fleet(count)[0].stretch(SECOND).as_secs());
         assert_eq!(stretched, [1, 1, 2, 10, 10]);
+    }
+
+    /// A large fleet is congested while any of its groups is queued, and no longer once that group is deleted.
+    #[test]
+    fn a_queued_group_congests_a_large_fleet() {
+        for (count, expected) in [(100, false), (200, true)] {
+            let mut groups = fleet(count);
+            groups[1].set_queued(true);
+            assert_eq!(groups[0].is_congested(), expected);
+            groups.remove(1);
+            assert!(!groups[0].is_congested());
+        }
     }
 
     /// Groups that all start at the same instant take their turns evenly over the period.

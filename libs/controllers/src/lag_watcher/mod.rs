@@ -19,6 +19,7 @@ pub struct LagWatcher<P: Ports, B: Bus> {
 
 impl<P: Ports, B: Bus> CommandHandler for LagWatcher<P, B> {
     const COMMANDS: &'static [&'static str] = &["await-catch-up", "drain-relay"];
+    const WARMS_FOR_EMERGENCIES: bool = true;
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
         let (command, given) = given.split();

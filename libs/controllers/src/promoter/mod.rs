@@ -33,6 +33,7 @@ impl<P: Ports> Promoter<P> {
 
 impl<P: Ports> CommandHandler for Promoter<P> {
     const COMMANDS: &'static [&'static str] = &["promote", "restore-target", "promote-candidate"];
+    const WARMS_FOR_EMERGENCIES: bool = true;
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
         let (command, given) = given.split();

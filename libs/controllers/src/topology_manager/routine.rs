@@ -19,6 +19,8 @@ use crate::common::pace::Pace;
 const CONFIGURATION_INTERVAL: Duration = Duration::from_secs(5);
 /// One change often leads to others, so for this long after it a small fleet checks after every probe.
 const SETTLING_PERIOD: Duration = Duration::from_secs(10);
+/// How long the check of a quiet site may be put off for the failovers of other groups.
+const MAX_CONGESTION_DELAY: Duration = Duration::from_secs(120);
 
 /// What a task checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,7 +181,9 @@ impl Routine {
         }
         // A replica whose commits hang falls behind.
         let may_hang = self.check == Check::Commits && signal.is_lagging && !self.pace.is_large_fleet();
-        self.quiet_until.take_if(|until| now >= *until || may_hang);
+        let can_wait = (self.check == Check::Configuration || signal.is_replica) && self.pace.is_congested();
+        let delay = if can_wait { MAX_CONGESTION_DELAY } else { Duration::ZERO };
+        self.quiet_until.take_if(|until| now >= *until + delay || may_hang);
         signal.has_responded && self.quiet_until.is_none()
     }
 

@@ -71,7 +71,7 @@ impl<P: Ports> ObservationWriter<P> {
                 continue;
             };
             // Under overload, queued refreshes would delay the changes that decisions depend on.
-            let may_refresh = !self.pace.is_background_busy();
+            let may_refresh = !self.pace.is_background_busy() && !self.pace.is_congested();
             if self.is_due(&update, may_refresh) {
                 let (pace, clock) = (self.pace.clone(), self.ctx.clock.clone());
                 let slot = pace.background_slot().await;

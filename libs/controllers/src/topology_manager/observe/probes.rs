@@ -73,7 +73,11 @@ impl<P: Ports> Site<P> {
             }
             let began = clock.monotonic();
             let known = self.group.borrow().clone();
-            let pause = self.pace.stretch_slightly(interval);
+            let pause = if self.pace.is_congested() {
+                self.pace.stretch(interval)
+            } else {
+                self.pace.stretch_slightly(interval)
+            };
             let is_early = pause > interval && began + interval / 2 < probed_at + pause;
             if is_regular && is_early && changes.can_skip_probe(&known.spec, &self.site.name, &primary.borrow()) {
                 continue;

@@ -29,7 +29,7 @@ pub(crate) async fn write_forecasts<P: Ports>(
             continue;
         };
         // In a mass failover, only a promise that has become false is worth a request.
-        if pace.is_background_busy() && !readiness::is_recorded_ready(&known) {
+        if (pace.is_background_busy() || pace.is_congested()) && !readiness::is_recorded_ready(&known) {
             continue;
         }
         let slot = pace.background_slot().await;

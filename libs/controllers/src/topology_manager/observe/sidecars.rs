@@ -52,7 +52,7 @@ pub(crate) async fn poll_sidecars<P: Ports, K: Sidecars>(
         // The number of groups is known only now. Each poll is a TLS handshake, and a new leader that made them all
         // within one nominal interval would be too busy to complete them in time.
         let has_problem = all.values().any(|known| known.had_problem);
-        if std::mem::take(&mut is_first) && !has_problem && pace.is_large_fleet() || pace.is_dormant() {
+        if std::mem::take(&mut is_first) && !has_problem && pace.is_large_fleet() || pace.is_congested() {
             pause = pace.until_routine(POLL_INTERVAL, ctx.clock.monotonic());
             continue;
         }

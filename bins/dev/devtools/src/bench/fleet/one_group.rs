@@ -29,7 +29,9 @@ pub(super) struct OneGroup {
 }
 
 pub(super) async fn measure(release: &Release, period: Duration) -> anyhow::Result<OneGroup> {
-    let stack = Box::pin(Stack::up(release.stack_options("fleet").with_cooldown())).await?;
+    let mut options = release.stack_options("fleet").with_cooldown();
+    options.lab.performance_schema = true;
+    let stack = Box::pin(Stack::up(options)).await?;
     let (primary, objects) = (stack.wait_until_settled().await?, Objects::connect(&stack).await?);
     fill_digests(&stack, &primary).await?;
     let stat = format!("/proc/{}/stat", stack.lab().pid(&ProcessName::mysql(&primary))?);
