@@ -158,8 +158,6 @@ async fn measure(release: &Release, options: &Fleet) -> anyhow::Result<ManyGroup
     let unreachable = measure_state("without a reachable site").await?;
 
     let started_while_unreachable = objects.count_emergency_failovers().await? - started;
-    let unknown = groups.iter().find_map(|group| group.lock().unknown_statement.clone());
-    ensure!(unknown.is_none(), "the simulated servers cannot execute {unknown:?}");
     let logs = Component::ALL.into_iter().flat_map(|program| stack.logs(program));
     let results = ManyGroups {
         groups: options.groups,
@@ -229,7 +227,11 @@ async fn wait_for_all(
     let mut pending: BTreeMap<_, _> = groups.iter().map(|group| (group.key.clone(), None)).collect();
     let mut times = Vec::new();
     let mut events = watch_groups(objects.client.clone(), None);
+    // The controllers retry a statement that fails, which would be measured as their cost, or keep the wait from ending.
+    let mut checked = groups.iter().cycle();
     while !pending.is_empty() {
+        let unknown = checked.next().and_then(|group| group.lock().unknown_statement.clone());
+        ensure!(unknown.is_none(), "the simulated servers cannot execute {unknown:?}");
         let event = tokio::time::timeout(FLEET_TIMEOUT.saturating_sub(start.elapsed()), events.next()).await;
         let event = event.ok().flatten().with_context(|| {
             let example = pending.first_key_value();

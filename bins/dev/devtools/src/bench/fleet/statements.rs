@@ -27,7 +27,7 @@ const VARIABLES: &str = "log_bin=ON log_replica_updates=ON binlog_format=ROW bin
 /// The beginnings of the statements that change nothing.
 const WITHOUT_RESULT: [&str; 4] = ["SET NAMES", "SET @", "SET SESSION", "DO RELEASE_LOCK"];
 /// The beginnings of the statements that list things which a healthy server does not have.
-const WITHOUT_ROWS: [&str; 10] = [
+const WITHOUT_ROWS: [&str; 11] = [
     "SELECT 1",
     "SELECT id AS id",
     "SELECT a.channel_name",
@@ -37,6 +37,7 @@ const WITHOUT_ROWS: [&str; 10] = [
     "SHOW GLOBAL STATUS LIKE 'Rpl",
     "SHOW BINARY LOG STATUS",
     "SHOW BINLOG EVENTS",
+    "WITH start AS",
     "XA RECOVER",
 ];
 
