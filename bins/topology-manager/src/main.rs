@@ -14,6 +14,10 @@ use bloodraven_runtime::{Clients, DatabaseConfig, follow_write_leases, run_as_le
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, Service};
 
+/// Each probe makes hundreds of small allocations. The default allocator would take a quarter of the processor time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let purpose = "Monitors every site, checks failover preconditions and keeps replicas replicating from the primary.";
     Service::new("topology-manager", env!("CARGO_PKG_VERSION"), purpose)

@@ -16,7 +16,9 @@ use bloodraven_types::{GroupSpec, SiteName};
 use crate::common::pace::Pace;
 
 /// The nominal interval at which the configuration of a healthy site is checked.
-const CONFIGURATION_INTERVAL: Duration = Duration::from_secs(5);
+const CONFIGURATION_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for rebuilding the status and the metrics of a group in which only the GTID sets change.
+const STATUS_INTERVAL: Duration = Duration::from_secs(3);
 /// One change often leads to others, so for this long after it a small fleet checks after every probe.
 const SETTLING_PERIOD: Duration = Duration::from_secs(10);
 /// How long the check of a quiet site may be put off for the failovers of other groups.
@@ -191,11 +193,13 @@ impl Routine {
     pub(super) fn record_healthy(&mut self, signal: ProbeSignal, group: &Group, now: Duration) {
         let (pace, poll) = (&self.pace, group.spec.poll_interval.get());
         let is_large = pace.is_large_fleet();
+        let is_settling = !is_large && now < self.changed_at + SETTLING_PERIOD;
         let interval = match self.check {
             // The sites are probed together, and one update for all of them is enough.
-            Check::Status if !is_large => return self.quiet_until = Some(now + poll / 2),
+            Check::Status if is_settling => return self.quiet_until = Some(now + poll / 2),
+            Check::Status if !is_large => poll.max(STATUS_INTERVAL),
             Check::Commits if !is_large && !signal.is_replica => return,
-            Check::Configuration if !is_large && now < self.changed_at + SETTLING_PERIOD => return,
+            Check::Configuration if is_settling => return,
             Check::Status | Check::Commits if !signal.is_replica => pace.stretch(poll),
             Check::Configuration if !signal.is_replica => pace.stretch_slightly(poll.max(CONFIGURATION_INTERVAL)),
             Check::Status | Check::Commits | Check::Configuration => pace.stretch(poll.max(CONFIGURATION_INTERVAL)),
@@ -247,27 +251,16 @@ mod tests {
         (0..80).filter(is_checked).collect()
     }
 
-    /// A healthy site's configuration is checked every five seconds, but after every probe for ten seconds after a change.
+    /// A healthy site's configuration is checked every ten seconds, but after every probe for ten seconds after a change.
     /// A large fleet checks once after a change, and an unhealthy site after every probe.
     #[test]
     fn only_a_quiet_site_is_skipped() {
-        let settling = [
-            0..=10,
-            15..=15,
-            20..=20,
-            23..=33,
-            35..=35,
-            40..=40,
-            42..=52,
-            55..=55,
-            60..=71,
-            75..=75,
-        ];
+        let settling = [0..=10, 20..=20, 23..=33, 40..=40, 42..=52, 60..=71];
         let expected: Vec<u32> = settling.into_iter().flatten().collect();
         assert_eq!(checked_probes(Check::Configuration, TARGET, 100, true), expected);
         assert_eq!(
             checked_probes(Check::Configuration, TARGET, 1_000, true),
-            [0, 23, 42, 50, 61]
+            [0, 23, 42, 61]
         );
         assert_eq!(checked_probes(Check::Configuration, TARGET, 1_000, false).len(), 80);
     }
@@ -276,7 +269,7 @@ mod tests {
     #[test]
     fn commits_that_may_hang_are_always_checked() {
         assert_eq!(checked_probes(Check::Commits, SOURCE, 100, true).len(), 80);
-        assert!(checked_probes(Check::Commits, TARGET, 100, true).ends_with(&[70, 75, 78, 79]));
+        assert!(checked_probes(Check::Commits, TARGET, 100, true).ends_with(&[61, 70, 78, 79]));
     }
 
     /// A probe may be skipped only after the site's state has settled, and never for the primary or while its state is

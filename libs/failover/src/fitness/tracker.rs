@@ -313,6 +313,22 @@ impl Tracker {
         self.update_group_state(group, now);
     }
 
+    /// Whether an inspection shows the settings that are known already, and no commit waits or has been waiting.
+    pub fn is_confirmed_by(&self, name: &SiteName, inspection: &Inspection) -> bool {
+        let is_steady = |site: &Site| site.stall.is_none() && site.unguarded_probes == 0 && site.full_probes == 0;
+        let is_known = |settings| self.settings.get(name) == Some(settings);
+        inspection.commits.waiting.is_none()
+            && self.sites.get(name).is_some_and(is_steady)
+            && inspection.settings.as_ref().is_none_or(is_known)
+    }
+
+    /// Whether a replica has been seen without a transaction for more than a second.
+    pub fn has_lagging_replica(&self) -> bool {
+        self.sites
+            .values()
+            .any(|site| self.lag(site) > Some(Duration::from_secs(1)))
+    }
+
     /// The site whose commits hang although it is writable, and the stall.
     pub fn stalled_primary(&self) -> Option<(&SiteName, &Stall)> {
         let (name, site) = self.sites.get_key_value(self.primary.as_ref()?)?;

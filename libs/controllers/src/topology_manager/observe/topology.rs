@@ -178,7 +178,9 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 *known = sight;
                 other
             });
-            self.changes += u64::from(has_changed);
+            // Without a primary, or with a problem on its way to the status, time alone changes what must be reported.
+            let is_unsettled = !self.pace.is_large_fleet() && (!self.can_commit || self.fitness.has_lagging_replica());
+            self.changes += u64::from(has_changed || is_unsettled);
             let (signal, now) = (ProbeSignal::after_changes(self.changes), self.ctx.clock.monotonic());
             if self.routine.is_due(signal, &group, now) {
                 self.report_sites(&group);
@@ -198,15 +200,24 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             .all(|site| site.detector.status().state != SiteState::Unknown)
     }
 
-    fn apply_update(&mut self, SiteUpdate { site: name, change }: SiteUpdate) {
-        let is_routine = match &change {
+    /// Whether an update only confirms what is known. A probe is compared when it is applied.
+    fn is_routine(&self, name: &SiteName, change: &SiteChange) -> bool {
+        let Some(site) = self.sites.get(name) else { return true };
+        match change {
             SiteChange::Probed(..) => true,
-            SiteChange::Inspected(found) => {
-                found.settings.is_none() && found.commits.waiting.is_none() && self.can_commit
-            }
-            _ => false,
-        };
-        self.changes += u64::from(!is_routine);
+            SiteChange::Inspected(found) => self.can_commit && self.fitness.is_confirmed_by(name, found),
+            SiteChange::Converged(_, result) => site.converged.as_ref() == Some(result),
+            SiteChange::SemiSync(problem) => site.semi_sync_problem == *problem,
+            SiteChange::Sidecar(problem) => site.sidecar.as_ref() == Some(problem),
+            SiteChange::SavedTail(saved) => site.saved_tail == *saved,
+            SiteChange::UnfencedShutdown(was_seen) => site.had_unfenced_shutdown == *was_seen,
+            SiteChange::Certificate(end) => site.certificate_end == Some(*end),
+            SiteChange::Accounts(_) | SiteChange::TablesCompared(_) => false,
+        }
+    }
+
+    fn apply_update(&mut self, SiteUpdate { site: name, change }: SiteUpdate) {
+        self.changes += u64::from(!self.is_routine(&name, &change));
         let Some(site) = self.sites.get_mut(&name) else { return };
         let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
         match change {
