@@ -15,8 +15,8 @@ pub(super) struct SiteFindings {
     pub(super) detector: SiteDetector,
     /// The last successful probe.
     pub(super) probe: Option<ProbeOutcome>,
-    /// How long that probe took.
-    pub(super) probe_time: Duration,
+    /// The duration of the fastest recent probe.
+    pub(super) round_trip: Option<Duration>,
     /// The topology generation at which that probe began.
     pub(super) generation: Option<u64>,
     /// Whether the site has been probed since its metrics were reported.
@@ -44,7 +44,7 @@ impl SiteFindings {
         Self {
             detector: SiteDetector::from_status(site, status),
             probe: None,
-            probe_time: Duration::ZERO,
+            round_trip: None,
             generation: None,
             is_unreported: false,
             converged: None,
@@ -58,6 +58,14 @@ impl SiteFindings {
             inherited: status.cloned(),
             inherits_convergence: true,
         }
+    }
+
+    /// The estimate follows a slower network within seconds, but not a single probe that waited for a busy server.
+    pub(super) fn record_probe_time(&mut self, took: Duration) {
+        self.round_trip = Some(
+            self.round_trip
+                .map_or(took, |known| took.min(known + known / 4 + Duration::from_millis(1))),
+        );
     }
 
     pub(super) fn set_convergence(&mut self, result: Option<ConvergenceResult>) {

@@ -35,12 +35,11 @@ pub(super) struct HostTarget {
 }
 
 impl HostTarget {
-    /// `probe_time` is the duration of the site's last successful probe, which is at least one round trip.
-    pub(super) fn new(group: &Group, site: &SiteSpec, probe_time: Duration) -> Self {
+    pub(super) fn new(group: &Group, site: &SiteSpec, round_trip: Duration) -> Self {
         Self {
             address: ServerAddress::administrative(group, site),
             sidecar_port: site.sidecar_port,
-            limit: BASE_TIMEOUT + probe_time * 2,
+            limit: BASE_TIMEOUT + round_trip * 2,
         }
     }
 }

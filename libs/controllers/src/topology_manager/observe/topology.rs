@@ -223,7 +223,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         match change {
             SiteChange::Probed(look, generation, took) => {
                 if matches!(look, ProbeOutcome::Responded(_)) {
-                    site.probe_time = took;
+                    site.record_probe_time(took);
                 }
                 self.apply_probe(&name, look, generation);
             }

@@ -14,7 +14,10 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         let next = || {
             let at = host_check_time(&group.spec, &self.sites, last)?;
             let site = group.site(last.site.as_ref()?)?;
-            Some((at, HostTarget::new(group, site, self.sites.get(&site.name)?.probe_time)))
+            Some((
+                at,
+                HostTarget::new(group, site, self.sites.get(&site.name)?.round_trip?),
+            ))
         };
         let is_in_doubt = matches!(primary, PrimaryState::Undecided | PrimaryState::Alive { .. });
         self.host_check.schedule(is_in_doubt.then(next).flatten());
