@@ -21,6 +21,8 @@ const BACKGROUND_TIME_SLICE: Duration = Duration::from_secs(1);
 const GROUPS_PER_INTERVAL: usize = 100;
 /// Routine intervals are never more than this many times their nominal length.
 const MAX_STRETCH: u32 = 10;
+/// With more groups than this, their probes are sent in this many batches per interval.
+const BATCHES: u8 = 10;
 /// 2^32 divided by the golden ratio. Its multiples are evenly spread, however many of them are used.
 const GOLDEN_STEP: u32 = 0x9E37_79B9;
 
@@ -171,6 +173,16 @@ impl Pace {
         period.mul_f64(f64::from(self.phase) / 4_294_967_296.0)
     }
 
+    /// The time of the batch of probes that is nearest to `due`. A process that woke for each group would spend a good part of its
+    /// time on waking, and on refilling the CPU's caches.
+    pub fn nearest_batch(&self, due: Duration, interval: Duration) -> Duration {
+        let step = (interval / u32::from(BATCHES)).as_nanos();
+        if self.group_count.load(Ordering::Relaxed) <= usize::from(BATCHES) || step == 0 {
+            return due;
+        }
+        Duration::from_nanos_u128((due.as_nanos() + step / 2) / step * step)
+    }
+
     /// The time from `now` until this group's next turn, which is at most `period`.
     pub fn until_turn(&self, period: Duration, now: Duration) -> Duration {
         if self.group_count.load(Ordering::Relaxed) <= 1 || period.is_zero() {
@@ -216,6 +228,20 @@ mod tests {
             groups.remove(1);
             assert!(!groups[0].is_congested());
         }
+    }
+
+    /// The probes of many groups fall into ten batches, and keep their interval even if each is sent a little late.
+    #[test]
+    fn probes_of_many_groups_are_batched() {
+        let late = Duration::from_millis(30);
+        let mut batches = std::collections::BTreeSet::new();
+        for pace in fleet(100) {
+            let due = pace.nearest_batch(pace.offset(SECOND), SECOND);
+            assert_eq!(pace.nearest_batch(due + late + SECOND, SECOND), due + SECOND);
+            batches.insert(due.subsec_nanos());
+        }
+        assert_eq!(batches.len(), 10);
+        assert_eq!(fleet(10)[0].nearest_batch(late, SECOND), late);
     }
 
     /// Groups that all start at the same instant take their turns evenly over the period.

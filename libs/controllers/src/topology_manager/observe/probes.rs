@@ -59,7 +59,7 @@ impl<P: Ports> Site<P> {
                 tokio::select! {
                     biased;
                     () = clock.sleep(due.saturating_sub(clock.monotonic())) => {
-                        due = clock.monotonic() + interval;
+                        due = self.pace.nearest_batch(clock.monotonic() + interval, interval);
                         is_regular = true;
                         true
                     }
