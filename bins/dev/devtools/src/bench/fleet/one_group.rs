@@ -16,7 +16,7 @@ use super::objects::Objects;
 use super::usage::{MILLISECONDS_PER_TICK, parse_ticks, round};
 use crate::bench::comparison::Release;
 
-/// The default of `performance_schema_digests_size`.
+/// What `performance_schema_digests_size` is on a server with default settings. The lab's small servers would choose less.
 const DIGESTS: usize = 10_000;
 
 #[derive(Debug, Serialize)]
@@ -31,6 +31,8 @@ pub(super) struct OneGroup {
 pub(super) async fn measure(release: &Release, period: Duration) -> anyhow::Result<OneGroup> {
     let mut options = release.stack_options("fleet").with_cooldown();
     options.lab.performance_schema = true;
+    let size = format!("performance_schema_digests_size={DIGESTS}");
+    options.lab.mysqld_config.push(size);
     let stack = Box::pin(Stack::up(options)).await?;
     let (primary, objects) = (stack.wait_until_settled().await?, Objects::connect(&stack).await?);
     fill_digests(&stack, &primary).await?;

@@ -1,7 +1,7 @@
 //! Compares the latency, connection rate, throughput and memory of the proxy with a direct connection, HAProxy and MySQL Router.
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -69,8 +69,8 @@ fn measure(release: &Release, options: &ProxyOverhead, counts: &[u32], key_pair:
     let limit = counts.iter().max().unwrap_or(&0) + SPARE_CONNECTIONS;
     let mut setup = stack_options(release, 1)
         .with_setting(Component::Proxy, "proxy.max-connections", &limit.to_string())
-        .with_setting(Component::Proxy, "proxy.certificate", key_pair)
-        .with_setting(Component::Proxy, "proxy.key", key_pair)
+        .with_setting(Component::Proxy, "proxy.cert-file", key_pair)
+        .with_setting(Component::Proxy, "proxy.key-file", key_pair)
         .with_spec("plannedFailover", json!({ "fenceGrace": "20s" }));
     setup
         .lab
@@ -78,7 +78,9 @@ fn measure(release: &Release, options: &ProxyOverhead, counts: &[u32], key_pair:
         .push(format!("max_connections={}", limit + 1000));
     block_on(async {
         let stack = start(setup).await?;
-        let latency = measure_latency(&stack, &start_targets(&stack, options, limit, key_pair).await?).await?;
+        let targets = start_targets(&stack, options, limit, key_pair).await?;
+        let latency = measure_latency(&stack, &targets, key_pair).await?;
+        drop(targets);
         let mut load = Vec::new();
         for &connections in counts {
             for target in start_targets(&stack, options, limit, key_pair).await? {
@@ -199,11 +201,11 @@ async fn queries_per_second(stack: &Stack, target: &Target, threads: u32, second
     Ok(number_after(&output, "total number of events:").context(output)? / f64::from(seconds))
 }
 
-/// The rate of sessions that log in, run one query and disconnect, as in PHP.
-async fn connections_per_second(options: &Opts) -> anyhow::Result<f64> {
+/// The rate of sessions that log in, run one query and disconnect, as in PHP. They resume no TLS session.
+async fn connections_per_second(options: &Opts, tls: Option<&SslOpts>) -> anyhow::Result<f64> {
     let start = Instant::now();
     let sessions = stream::iter(0..SHORT_SESSIONS).map(|_| async {
-        let mut session = Conn::new(options.clone()).await?;
+        let mut session = Conn::new(OptsBuilder::from_opts(options.clone()).ssl_opts(tls.cloned())).await?;
         session.query_drop("SELECT 1").await?;
         session.disconnect().await
     });
@@ -212,18 +214,18 @@ async fn connections_per_second(options: &Opts) -> anyhow::Result<f64> {
 }
 
 /// The targets take turns, so that a slow period of the machine affects them all.
-async fn measure_latency(stack: &Stack, targets: &[Target]) -> anyhow::Result<Vec<Value>> {
+async fn measure_latency(stack: &Stack, targets: &[Target], key_pair: &str) -> anyhow::Result<Vec<Value>> {
     let mut rates = vec![[const { Vec::new() }; 3]; targets.len()];
     let login = |address| stack.lab().mysql_opts_at(address, MysqlAccount::App);
     let tls = SslOpts::default()
         .with_danger_accept_invalid_certs(true)
+        .with_root_certs(vec![PathBuf::from(key_pair).into()])
         .with_disable_built_in_roots(true);
     for _ in 0..LATENCY_ROUNDS {
         for (target, [queries, plain, encrypted]) in targets.iter().zip(&mut rates) {
             queries.push(queries_per_second(stack, target, 1, 1).await?);
-            plain.push(connections_per_second(&login(target.address)).await?);
-            let with_tls = OptsBuilder::from_opts(login(target.tls_address)).ssl_opts(tls.clone());
-            encrypted.push(connections_per_second(&with_tls.into()).await?);
+            plain.push(connections_per_second(&login(target.address), None).await?);
+            encrypted.push(connections_per_second(&login(target.tls_address), Some(&tls)).await?);
         }
     }
     let results = targets.iter().zip(rates).map(|(target, [queries, plain, encrypted])| {
