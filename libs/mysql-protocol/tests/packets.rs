@@ -4,7 +4,9 @@ use bloodraven_mysql_protocol::CapabilityFlags;
 use bloodraven_mysql_protocol::execute::{insert_parameter_types, parameter_types};
 use bloodraven_mysql_protocol::frame::{HEADER_BYTES, MAX_PAYLOAD, parse_header, put_packet};
 use bloodraven_mysql_protocol::response::{Part, Response, Shape};
-use bloodraven_mysql_protocol::sql::{Dialect, Encoding, Kill, assigned_variables, parse_kill, scan};
+use bloodraven_mysql_protocol::sql::{
+    Dialect, Encoding, Kill, assigned_variables, may_change_definitions, parse_kill, scan,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -134,6 +136,32 @@ fn strings_end_as_the_dialect_says() {
         (br"SET sql_mode = @mode; SELECT '\', @@identity", plain),
     ] {
         assert!(scan(text, dialect).reads.last_insert_id, "{}", text.escape_ascii());
+    }
+}
+
+/// State is found whether or not the server skips a versioned comment.
+#[test]
+fn a_skipped_comment_hides_nothing() {
+    for text in [
+        "SELECT GET_LOCK /*!99999 x */ ('a', 0)",
+        "SELECT /*!99999 ' */ GET_LOCK('b', 0) /* ' */",
+        "CREATE /*!100103 OR REPLACE */ /*!32302 TEMPORARY */ TABLE t SELECT 1",
+        "DO /*!80400 GET_LOCK('c', 0), */ 1",
+    ] {
+        assert!(scan(text.as_bytes(), Dialect::default()).may_pin, "{text}");
+    }
+}
+
+/// A running statement may be a definition if its verb says so, or if the server has truncated it before the verb.
+#[test]
+fn definitions_are_recognised_by_their_start() {
+    for (text, expected) in [
+        ("/*!50003 create*/ /*!50003 TRIGGER", true),
+        ("-- V2\nRENAME TABLE a TO b", true),
+        ("/* a long header", true),
+        ("/* CREATE */ SELECT 1", false),
+    ] {
+        assert_eq!(may_change_definitions(text.as_bytes()), expected, "{text}");
     }
 }
 

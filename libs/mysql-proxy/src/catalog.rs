@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_mysql_protocol::Malformed;
-use bloodraven_mysql_protocol::sql::{Dialect, Program, ProgramKind, Programs};
+use bloodraven_mysql_protocol::sql::{Dialect, Program, ProgramKind, Programs, may_change_definitions};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -14,14 +14,22 @@ use crate::upstream::{Reply, Row, Upstream, query};
 pub(crate) const VERSION_QUERY: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_function', 'Com_create_procedure', \
      'Com_create_trigger', 'Com_create_view', 'Com_drop_function', 'Com_drop_procedure', 'Com_drop_trigger', 'Com_rename_table')";
 
+/// The server counts a statement when it starts, so the version includes those that still wait, for example for a lock.
+const RUNNING_QUERY: &str =
+    "SELECT CAST(processlist_info AS BINARY) FROM performance_schema.threads WHERE processlist_info IS NOT NULL";
+
 /// The query for [`parse_program`]. The time limit keeps a huge catalog from delaying a failover, and bounds the memory.
+/// It leaves out the server's own programs, whose user variables only cache `sys_config`.
 const DEFINITIONS_QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(1000) */ routine_type, routine_schema, CAST(routine_name AS BINARY), \
      CAST(routine_definition AS BINARY), CAST(routine_name AS BINARY) FROM information_schema.routines \
-     WHERE routine_type IN ('PROCEDURE', 'FUNCTION') AND (routine_schema <> 'sys' OR routine_name = 'execute_prepared_stmt') \
+     WHERE routine_type IN ('PROCEDURE', 'FUNCTION') \
+     AND (routine_schema <> 'sys' OR definer <> 'mysql.sys@localhost' OR routine_name = 'execute_prepared_stmt') \
      UNION ALL SELECT event_manipulation, trigger_schema, CAST(event_object_table AS BINARY), CAST(action_statement AS BINARY), \
-     CAST(trigger_name AS BINARY) FROM information_schema.triggers WHERE trigger_schema <> 'sys' \
+     CAST(trigger_name AS BINARY) FROM information_schema.triggers \
+     WHERE trigger_schema <> 'sys' OR definer <> 'mysql.sys@localhost' \
      UNION ALL SELECT 'VIEW', table_schema, CAST(table_name AS BINARY), CAST(view_definition AS BINARY), NULL \
-     FROM information_schema.views WHERE table_schema NOT IN ('sys', 'information_schema')";
+     FROM information_schema.views WHERE table_schema <> 'information_schema' \
+     AND (table_schema <> 'sys' OR definer <> 'mysql.sys@localhost')";
 /// The same limit for reading the original texts.
 const ORIGINALS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The commands of one round trip must fit into the socket's buffer.
@@ -40,6 +48,8 @@ pub(crate) struct Catalog {
     pub(crate) is_stateless: bool,
     /// Whether there is any function, trigger or view.
     pub(crate) has_implicit_programs: bool,
+    /// Whether a statement that may change a program was running, so that the catalog must be read again.
+    pub(crate) is_provisional: bool,
     /// Why programs may be missing.
     pub(crate) problem: Option<String>,
 }
@@ -51,10 +61,11 @@ impl Catalog {
             version,
             ..Self::default()
         };
-        let replies = server.pipeline(&["SHOW GRANTS", DEFINITIONS_QUERY].map(query)).await?;
-        let (grants, rows) = match replies.as_slice() {
-            [Ok(grants), Ok(definitions)] => (grants, &definitions.rows),
-            [Err(error), _] | [_, Err(error)] => {
+        let queries = ["SHOW GRANTS", RUNNING_QUERY, DEFINITIONS_QUERY].map(query);
+        let replies = server.pipeline(&queries).await?;
+        let (grants, running, rows) = match replies.as_slice() {
+            [Ok(grants), Ok(running), Ok(definitions)] => (grants, &running.rows, &definitions.rows),
+            [Err(error), _, _] | [_, Err(error), _] | [_, _, Err(error)] => {
                 return Ok(Self {
                     problem: Some(error.to_string()),
                     ..catalog
@@ -73,9 +84,14 @@ impl Catalog {
             .iter()
             .find(|program| program.kind == ProgramKind::View && program.body.is_empty());
         catalog.unreadable_schema = unreadable.map(|view| String::from_utf8_lossy(&view.schema).into_owned());
-        catalog.is_stateless = catalog.problem.is_none() && !definitions.iter().any(Program::may_hide_state);
+        catalog.is_provisional = running
+            .iter()
+            .filter_map(|row| row.bytes(0))
+            .any(may_change_definitions);
         catalog.has_implicit_programs = definitions.iter().any(|program| program.kind != ProgramKind::Procedure);
         catalog.analyze(server, &mut definitions, rows).await?;
+        catalog.is_stateless =
+            catalog.problem.is_none() && !catalog.is_provisional && !definitions.iter().any(Program::may_hide_state);
         Ok(catalog)
     }
 
@@ -90,7 +106,10 @@ impl Catalog {
             self.programs = Programs::new(definitions);
             let mut inexact = Vec::new();
             for ((program, row), is_exact) in definitions.iter_mut().zip(rows).zip(&mut are_exact) {
-                if !*is_exact && program.body.iter().any(is_quote) && self.programs.may_matter(&program.body) {
+                if !*is_exact
+                    && program.body.iter().any(is_quote)
+                    && (may_be_truncated(program) || self.programs.may_matter(&program.body))
+                {
                     *is_exact = true;
                     let [schema, name] = [1, 4].map(|column| row.text(column).replace('`', "``"));
                     inexact.push((
@@ -151,6 +170,12 @@ const fn object_type(program: &Program) -> &'static str {
         ProgramKind::View => "VIEW",
         ProgramKind::InsertTrigger | ProgramKind::UpdateTrigger | ProgramKind::DeleteTrigger => "TRIGGER",
     }
+}
+
+/// `information_schema` ends the body of a routine at the first NUL in a string.
+fn may_be_truncated(program: &Program) -> bool {
+    let last_word = program.body.rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+    matches!(program.kind, ProgramKind::Procedure | ProgramKind::Function) && !last_word.eq_ignore_ascii_case(b"END")
 }
 
 fn is_quote(byte: &u8) -> bool {

@@ -91,11 +91,32 @@ async fn serve(shared: &Shared, primary: &Primary, previous: &mut Arc<Survey>) -
     tracing::info!(site = %primary.address.site, "the proxy is registered on the primary");
     tokio::select! {
         outcome = send_reports(shared, &mut server, generation, &mut published_ids) => outcome?,
-        Err(error) = surveyor.run() => return Err(error),
+        error = keep_surveying(shared, primary, &mut surveyor) => return Err(error),
     }
     surveyor.quit().await;
     server.quit().await;
     Ok(())
+}
+
+/// Replaces the surveyor's connection if it is killed. The registration's own connection shows whether the server is lost.
+async fn keep_surveying(shared: &Shared, primary: &Primary, surveyor: &mut Surveyor<'_>) -> Error {
+    loop {
+        let Err(error) = surveyor.run().await;
+        if !surveyor.is_disconnected() {
+            return error;
+        }
+        let mut is_reported = false;
+        loop {
+            sleep(RETRY_INTERVAL).await;
+            match connect(shared, primary, SURVEYOR_WAIT_SECONDS).await {
+                Ok(server) => break surveyor.replace_connection(server),
+                Err(error) if !std::mem::replace(&mut is_reported, true) => {
+                    tracing::warn!(site = %primary.address.site, %error, "cannot connect to survey the sessions; retrying");
+                }
+                Err(_) => {}
+            }
+        }
+    }
 }
 
 /// Reports until a hold is complete.

@@ -193,6 +193,13 @@ impl Shared {
         self.wait_for_survey(since, generation, false).await
     }
 
+    /// Whether the server of that generation is gone or read-only. A slow survey is no evidence while the proxy stays registered.
+    pub(crate) async fn is_primary_lost(&self, generation: u64) -> bool {
+        let survey = self.survey_since(Instant::now(), generation).await;
+        let latest = survey.or_else(|| self.survey.borrow().clone());
+        latest.is_none_or(|survey| survey.generation != generation)
+    }
+
     /// Like [`Self::survey_since`], for a survey that looks for state even where nothing hints at it.
     pub(crate) async fn complete_survey_since(&self, since: Instant, generation: u64) -> Option<Arc<Survey>> {
         self.wait_for_survey(since, generation, true).await

@@ -25,7 +25,7 @@ const RELAXED_SPACING: u32 = 1_000;
 /// No survey is given up for being slow. The monitor's other connection notices a server that has stopped responding.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// The errors of a statement that waited too long for a lock, or that was killed for being slow.
-const INTERRUPTIONS: [u16; 2] = [1205, 1317];
+const INTERRUPTIONS: [u16; 3] = [1205, 1317, 3169];
 
 /// Surveys one primary.
 pub(crate) struct Surveyor<'a> {
@@ -71,7 +71,20 @@ impl<'a> Surveyor<'a> {
         self.shared.survey.send_replace(Some(Arc::clone(self.previous)));
     }
 
-    /// Surveys at intervals and on request, until the server fails or is no longer writable.
+    /// Whether the connection has ended, as opposed to a server that can no longer be surveyed.
+    pub(crate) const fn is_disconnected(&self) -> bool {
+        self.server.wire.is_broken
+    }
+
+    /// Continues on another connection.
+    pub(crate) fn replace_connection(&mut self, server: Upstream) {
+        self.server = server;
+        self.server.statement_timeout = STATEMENT_TIMEOUT;
+        // A request may have been lost with the connection.
+        self.shared.wake_surveyor.notify_one();
+    }
+
+    /// Surveys at intervals and on request, until the connection fails or the server is no longer writable.
     pub(crate) async fn run(&mut self) -> Result<Infallible, Error> {
         let shared = self.shared;
         let (mut due, mut light_due) = (Instant::now(), Instant::now());
@@ -108,7 +121,10 @@ impl<'a> Surveyor<'a> {
                 }
                 outcome => outcome?,
             }
-            let has_new_programs = survey.catalog_version != self.previous.catalog_version;
+            let has_new_programs = {
+                let catalog = shared.catalog.borrow();
+                catalog.is_provisional || catalog.version != survey.catalog_version
+            };
             if has_new_programs {
                 update_catalog(shared, &mut self.server, &survey).await?;
             }

@@ -127,6 +127,10 @@ pub(super) struct Tokens<'a> {
     dialect: Dialect,
     /// Inside `/*! … */`, whose content the server executes.
     is_in_versioned_comment: bool,
+    /// Whether to skip the versioned comments that some supported servers skip.
+    skips_optional_comments: bool,
+    /// Whether there has been such a comment.
+    pub(super) has_optional_comment: bool,
 }
 
 impl<'a> Tokens<'a> {
@@ -135,7 +139,15 @@ impl<'a> Tokens<'a> {
             rest,
             dialect,
             is_in_versioned_comment: false,
+            skips_optional_comments: false,
+            has_optional_comment: false,
         }
+    }
+
+    /// The tokens that the oldest supported server sees.
+    pub(super) const fn for_oldest_server(mut self) -> Self {
+        self.skips_optional_comments = true;
+        self
     }
 
     /// The length of a quoted text. A doubled quote starts another token, which makes no difference here.
@@ -163,6 +175,13 @@ impl<'a> Tokens<'a> {
     }
 }
 
+/// Whether the versioned comment with this content needs a newer server than the oldest supported one.
+fn is_optional(comment: &[u8]) -> bool {
+    const OLDEST_VERSION: u32 = 80_026;
+    let digits = comment.iter().take(6).take_while(|byte| byte.is_ascii_digit());
+    digits.fold(0, |version, digit| version * 10 + u32::from(digit - b'0')) > OLDEST_VERSION
+}
+
 impl<'a> Iterator for Tokens<'a> {
     type Item = Token<'a>;
 
@@ -172,8 +191,9 @@ impl<'a> Iterator for Tokens<'a> {
             let (length, is_token) = match rest {
                 [] => return None,
                 [0..=b' ', ..] => (1, false),
-                [b'/', b'*', b'!', tail @ ..] => {
+                [b'/', b'*', b'!', tail @ ..] if !(self.skips_optional_comments && is_optional(tail)) => {
                     self.is_in_versioned_comment = true;
+                    self.has_optional_comment |= is_optional(tail);
                     (3 + tail.iter().take_while(|byte| byte.is_ascii_digit()).count(), false)
                 }
                 [b'*', b'/', ..] if self.is_in_versioned_comment => {

@@ -115,25 +115,33 @@ pub struct Kill {
 
 /// Finds the effects of `text`.
 pub fn scan(text: &[u8], dialect: Dialect) -> Effects {
-    let mut effects = Effects::default();
-    if scan_batch(&mut effects, Tokens::new(text, dialect)) && text.contains(&b'\\') {
-        // Where the later strings end is unknown, so every possibility counts.
-        for other in Dialect::all() {
-            scan_batch(&mut effects, Tokens::new(text, other));
+    let (mut effects, mut tokens) = (Effects::default(), Tokens::new(text, dialect));
+    let is_ambiguous = scan_batch(&mut effects, &mut tokens) && text.contains(&b'\\');
+    if is_ambiguous || tokens.has_optional_comment {
+        // Where the later strings end, or which comments the server skips, is unknown, so every possibility counts.
+        for other in Dialect::all().filter(|_| is_ambiguous).chain([dialect]) {
+            scan_batch(&mut effects, &mut Tokens::new(text, other).for_oldest_server());
+            scan_batch(&mut effects, &mut Tokens::new(text, other));
         }
         (effects.ends_transaction, effects.sets_found_rows) = (false, false);
     }
     effects
 }
 
+/// Whether a statement that begins with `text` may create, change or drop a stored program or a view.
+pub fn may_change_definitions(text: &[u8]) -> bool {
+    let verb = Tokens::new(text, Dialect::default()).for_oldest_server().next();
+    verb.is_none_or(|verb| verb.is_any(&["CREATE", "ALTER", "DROP", "RENAME"]))
+}
+
 /// Returns whether a statement follows one that may change the dialect.
-fn scan_batch(effects: &mut Effects, mut tokens: Tokens<'_>) -> bool {
+fn scan_batch(effects: &mut Effects, tokens: &mut Tokens<'_>) -> bool {
     // The values that the statements so far have replaced, or in the case of the insert ID may have.
     let (mut replaced, mut changes_dialect, mut is_ambiguous) = (History::default(), false, false);
     while let Some(verb) = tokens.find(|token| !token.is(";")) {
         is_ambiguous |= changes_dialect;
         effects.evades_trackers |= effects.sets_trackers && !verb.is_any(&["SET", "SELECT", "SHOW"]);
-        let statement = scan_statement(effects, verb, &mut tokens);
+        let statement = scan_statement(effects, verb, tokens);
         changes_dialect |= statement.changes_dialect;
         let reads = statement.reads;
         if statement.is_definition {

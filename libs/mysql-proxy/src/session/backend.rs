@@ -370,12 +370,7 @@ impl Backend {
         let is_lost = match &self.link {
             // If the primary is healthy, the cause is `KILL`.
             Some(link) if link.server.wire.is_broken || matches!(error, Error::TimedOut(_) | Error::Cut(_)) => {
-                matches!(error, Error::Cut(_))
-                    || self
-                        .shared
-                        .survey_since(Instant::now(), link.generation())
-                        .await
-                        .is_none()
+                matches!(error, Error::Cut(_)) || self.shared.is_primary_lost(link.generation()).await
             }
             Some(_) | None => false,
         };

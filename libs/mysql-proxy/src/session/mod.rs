@@ -286,7 +286,7 @@ impl Session<'_> {
     /// `wait_timeout`, and the client is disconnected too.
     async fn survive_disconnect(&mut self, farewell: Option<Vec<u8>>) -> Result<bool, Error> {
         let generation = self.backend.link.as_ref().map_or(0, link::Link::generation);
-        if self.shared.survey_since(Instant::now(), generation).await.is_none() {
+        if self.shared.is_primary_lost(generation).await {
             return self.backend.abandon().map(|()| true);
         }
         self.backend.link = None;

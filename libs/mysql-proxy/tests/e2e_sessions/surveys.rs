@@ -1,8 +1,12 @@
 //! What the proxy's surveys cost the server, and what a slow one does.
 
+use std::time::Duration;
+
+use bloodraven_ports::DatabaseSession as _;
 use mysql_async::Conn;
 
 use crate::fixture::{Fixture, eventually, run, value};
+use crate::raw::Raw;
 
 const REGISTRATION: &str = "SELECT IS_USED_LOCK('bloodraven.proxy.0')";
 
@@ -71,4 +75,96 @@ async fn a_slow_survey_keeps_the_registration() {
     run(&mut blocker, "UNLOCK TABLES").await;
     fixture.switch().await;
     assert_eq!(value::<u8>(&mut client, "SELECT @state").await, 7);
+}
+
+/// Checks that a routine survey finds the lock that `statement` takes, and then removes the program with `cleanup`.
+async fn assert_lock_is_found(fixture: &Fixture, statement: &str, cleanup: &str) {
+    // The surveys that follow a new program are complete anyway.
+    for _ in 0..3 {
+        complete_surveys(fixture).await;
+    }
+    let ((client, id), mut controller) = (fixture.client_with_id(statement).await, fixture.controller().await);
+    eventually(async || {
+        let proxies = controller.proxy_reports().await.unwrap();
+        let mut pinned = proxies.iter().flat_map(|proxy| &proxy.report.pinned);
+        let is_named = pinned.any(|session| session.id == id && session.what.contains("GET_LOCK"));
+        is_named
+            .then_some(())
+            .ok_or_else(|| format!("{statement}: {proxies:?}"))
+    })
+    .await;
+    client.disconnect().await.unwrap();
+    fixture.as_root(cleanup).await;
+}
+
+/// A trigger is found although its creation waited for a metadata lock while the proxy read the catalog.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slowly_created_trigger_is_found() {
+    let fixture = Fixture::start("proxy-surveys").await;
+    let (mut migration, mut blocker) = (fixture.root().await, fixture.root().await);
+    run(&mut blocker, "BEGIN; SELECT * FROM app.t").await;
+    let trigger = "/* V2 */ CREATE TRIGGER app.late BEFORE INSERT ON app.t FOR EACH ROW DO GET_LOCK('job', 0)";
+    tokio::join!(run(&mut migration, trigger), async {
+        fixture.wait_for_sessions(1, "state LIKE '%metadata lock'").await;
+        for _ in 0..3 {
+            complete_surveys(&fixture).await;
+        }
+        run(&mut blocker, "COMMIT").await;
+    });
+    assert_lock_is_found(&fixture, "INSERT INTO t (n) VALUES (1)", "DROP TRIGGER app.late").await;
+}
+
+/// A function's lock is found if `information_schema` truncates its body at a NUL, and if a user has put it into `sys`.
+#[tokio::test(flavor = "multi_thread")]
+async fn obscure_functions_are_found() {
+    let fixture = Fixture::start("proxy-surveys").await;
+    for (name, body) in [
+        ("app.f", r"RETURN LENGTH('\0') + GET_LOCK('job', 0)"),
+        ("sys.f", "RETURN GET_LOCK('job', 0)"),
+    ] {
+        let setup = format!("CREATE FUNCTION {name}() RETURNS INT {body}; GRANT EXECUTE ON FUNCTION {name} TO app");
+        fixture.as_root(&setup).await;
+        assert_lock_is_found(&fixture, &format!("DO {name}()"), &format!("DROP FUNCTION {name}")).await;
+    }
+}
+
+/// A proxy whose survey connection is killed opens another, and stays registered.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_survey_keeps_the_registration() {
+    let mut fixture = Fixture::start("proxy-surveys").await;
+    let (mut root, mut client) = (fixture.root().await, fixture.client("SET @state = 7").await);
+    let registered: u64 = value(&mut root, REGISTRATION).await;
+    let other = format!(
+        "user = '{}' AND id <> {registered}",
+        fixture.lab.credentials().proxy.user
+    );
+    let killed: u64 = value(
+        &mut root,
+        &format!("SELECT id FROM performance_schema.processlist WHERE {other}"),
+    )
+    .await;
+    run(&mut root, &format!("KILL {killed}")).await;
+    fixture
+        .wait_for_sessions(1, &format!("{other} AND id <> {killed}"))
+        .await;
+    assert_eq!(value::<Option<u64>>(&mut root, REGISTRATION).await, Some(registered));
+    fixture.switch().await;
+    assert_eq!(value::<u8>(&mut client, "SELECT @state").await, 7);
+}
+
+/// A blocked survey does not make a killed session look like one that has lost its primary, which would continue.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_survey_does_not_undo_a_kill() {
+    let fixture = Fixture::start("proxy-surveys").await;
+    let proxy = fixture
+        .add_proxy(|options| options.statement_timeout = Duration::from_secs(5))
+        .await;
+    let (mut client, mut blocker) = (Raw::connect(proxy.address, 0).await, fixture.root().await);
+    let id = client.server_id().await;
+    run(
+        &mut blocker,
+        &format!("LOCK TABLES performance_schema.setup_consumers WRITE; KILL {id}"),
+    )
+    .await;
+    client.wait_until_closed().await;
 }
