@@ -14,6 +14,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A timer that fires later than this shows that a response may be waiting to be noticed.
 const NORMAL_LATENESS: Duration = Duration::from_millis(50);
+/// The errors that the host's kernel causes.
+const REFUSALS: [ErrorKind; 2] = [ErrorKind::ConnectionRefused, ErrorKind::ConnectionReset];
+/// The errors that a host without power causes.
+const SILENCES: [ErrorKind; 3] = [
+    ErrorKind::HostUnreachable,
+    ErrorKind::NetworkUnreachable,
+    ErrorKind::TimedOut,
+];
 
 /// See [`Database::check_host`](bloodraven_ports::Database::check_host).
 pub(crate) async fn check(host: &str, ports: [u16; 2], limit: Duration) -> HostResponse {
@@ -30,11 +38,8 @@ pub(crate) async fn check(host: &str, ports: [u16; 2], limit: Duration) -> HostR
     loop {
         match timeout_at(deadline, attempts.next()).await {
             Ok(Some(Ok(_))) => return HostResponse::Responded,
-            Ok(Some(Err(error))) => match error.kind() {
-                ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => return HostResponse::Responded,
-                ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable | ErrorKind::TimedOut => {}
-                _ => is_conclusive = false,
-            },
+            Ok(Some(Err(error))) if REFUSALS.contains(&error.kind()) => return HostResponse::Responded,
+            Ok(Some(Err(error))) => is_conclusive &= SILENCES.contains(&error.kind()),
             Err(_) if deadline.elapsed() > NORMAL_LATENESS && !is_extended => {
                 (deadline, is_extended) = (Instant::now() + limit, true);
             }

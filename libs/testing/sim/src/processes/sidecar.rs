@@ -95,9 +95,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         world,
         site: site.clone(),
     };
-    SidecarLoop::new(works, clock, site, left, report, || None)
-        .run(requests, specs)
-        .await;
+    Box::pin(SidecarLoop::new(works, clock, site, left, report, || None).run(requests, specs)).await;
 }
 
 /// Builds a reporter that journals the sidecar's notices. The `SidecarUnfences` mutant also undoes the fence here.
