@@ -15,13 +15,14 @@ pub(crate) type ResultSets = Vec<Vec<Row>>;
 pub(crate) type RowParseError = String;
 
 /// The query that [`parse_observation`] parses. It also stores the server's time in `@bloodraven_seen`, so that a later
-/// statement in the session can check how much time has passed.
+/// statement in the session can check how much time has passed. MySQL 8 rounds a timestamp in `NULLIF` to a second.
 pub(crate) const OBSERVATION_QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.read_only AS read_only, \
      @@GLOBAL.super_read_only AS super_read_only, @@GLOBAL.offline_mode AS offline_mode, \
      IS_USED_LOCK('bloodraven.clone') AS clone_session, @@GLOBAL.gtid_mode AS gtid_mode, \
      @@GLOBAL.gtid_executed AS gtid_executed; SHOW REPLICA STATUS; SELECT CHANNEL_NAME AS channel_name, \
-     NULLIF(LEAST(COALESCE(TIMESTAMPDIFF(MICROSECOND, NULLIF(LAST_HEARTBEAT_TIMESTAMP, 0), NOW(6)), 9e18), \
-     COALESCE(TIMESTAMPDIFF(MICROSECOND, NULLIF(LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP, 0), NOW(6)), 9e18)), 9e18) DIV 1000 \
+     NULLIF(LEAST(IF(LAST_HEARTBEAT_TIMESTAMP = 0, 9e18, TIMESTAMPDIFF(MICROSECOND, LAST_HEARTBEAT_TIMESTAMP, NOW(6))), \
+     IF(LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP = 0, 9e18, \
+     TIMESTAMPDIFF(MICROSECOND, LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP, NOW(6)))), 9e18) DIV 1000 \
      AS heard_milliseconds FROM performance_schema.replication_connection_status; SET @bloodraven_seen = UTC_TIMESTAMP(6)";
 
 /// The number of statements in [`OBSERVATION_QUERY`]. Each has a result set, which may be empty.

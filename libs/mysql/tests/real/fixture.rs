@@ -66,6 +66,16 @@ pub(crate) async fn two_servers(hint: &str) -> Lab {
     .await
 }
 
+/// The same, with their performance schema on.
+pub(crate) async fn two_servers_with_performance_schema(hint: &str) -> Lab {
+    up(LabOptions {
+        sites: vec![site(SOURCE), site(REPLICA)],
+        performance_schema: true,
+        ..LabOptions::for_test(hint).with_mysql()
+    })
+    .await
+}
+
 /// A writable server and its replica on an address of the caller's choice.
 pub(crate) async fn two_servers_on(hint: &str, host: IpAddr) -> Lab {
     let sites = [SOURCE, REPLICA].map(|name| SiteOptions { host, ..site(name) });

@@ -11,6 +11,7 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{
     REPLICA, SOURCE, application, create_table, eventually, options, root, session, session_with, two_servers,
+    two_servers_with_performance_schema,
 };
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(15);
@@ -51,6 +52,29 @@ async fn an_observation_reports_the_replication_state() {
             .all(|channel| !channel.io_running && channel.sql_running && channel.io_error.is_some())
     })
     .await;
+}
+
+/// The time since a replica last heard from its source is exact to the millisecond, and not rounded to a second.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_contact_has_an_exact_age() {
+    const AGE: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP, NOW(6)) DIV 1000 \
+                       FROM performance_schema.replication_connection_status WHERE LAST_QUEUED_TRANSACTION <> ''";
+    let lab = two_servers_with_performance_schema("replication-age").await;
+    let (mut admin, mut on_replica) = (root(&lab, REPLICA).await, session(&lab, REPLICA).await);
+    let without_heartbeats = "STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_HEARTBEAT_PERIOD = 0; START REPLICA";
+    admin.query_drop(without_heartbeats).await.unwrap();
+    create_table(&lab).await;
+    let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
+    let wait = format!("DO WAIT_FOR_EXECUTED_GTID_SET('{executed}', 20)");
+    admin.query_drop(wait).await.unwrap();
+
+    let before: Option<u64> = admin.query_first(AGE).await.unwrap();
+    let age = on_replica.observe().await.unwrap().channels[0].source_heard_milliseconds;
+    let after: Option<u64> = admin.query_first(AGE).await.unwrap();
+    assert!(
+        age.is_some() && (before..=after).contains(&age),
+        "{before:?}, {age:?}, {after:?}"
+    );
 }
 
 /// Tagged transactions appear in the executed set, parse correctly and can be waited for; `report: B04` in part.
