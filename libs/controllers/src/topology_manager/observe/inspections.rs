@@ -10,6 +10,7 @@ use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::Timestamp;
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
 use bloodraven_types::latest::Group;
+use bloodraven_types::observation::SemiSyncSource;
 use tokio::sync::watch;
 
 use super::account_check::AccountCheck;
@@ -71,11 +72,7 @@ impl<P: Ports> Site<P> {
                     {
                         configuration.record_healthy(signal, &known, now);
                     }
-                    // Semi-sync that was switched off, or that lacks an acknowledger, must be repaired at once.
-                    let state = found
-                        .commits
-                        .semi_sync
-                        .map(|source| (source.enabled, source.clients, source.wait_for));
+                    let state = semi_sync_state(&found.commits);
                     if semi_sync.replace(state).is_some_and(|before| before != state) {
                         self.changes.record();
                     }
@@ -122,6 +119,11 @@ impl<P: Ports> Site<P> {
     }
 }
 
+/// The part of semi-sync whose change calls for a repair at once. Until then, a commit might not wait for its acknowledgement.
+fn semi_sync_state(commits: &CommitActivity) -> Option<SemiSyncSource> {
+    commits.semi_sync.map(|source| SemiSyncSource { waiting: 0, ..source })
+}
+
 fn lacks_acknowledgers(commits: &CommitActivity) -> bool {
     commits
         .semi_sync
@@ -131,4 +133,32 @@ fn lacks_acknowledgers(commits: &CommitActivity) -> bool {
 /// Whether the settings show none of the conditions that become a problem by lasting for several probes.
 fn is_unremarkable(settings: &ServerSettings) -> bool {
     settings.guard.is_none_or(|guard| guard.problem().is_none()) && !settings.is_at_connection_limit
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A lowered timeout and a fallback to asynchronous replication are changes, but the commits in progress are not.
+    #[test]
+    fn every_weakening_of_semi_sync_is_a_change() {
+        let state = |change: fn(&mut SemiSyncSource)| {
+            let mut source = SemiSyncSource {
+                enabled: true,
+                active: true,
+                lossless: true,
+                wait_for: 1,
+                clients: 2,
+                waiting: 0,
+            };
+            change(&mut source);
+            let mut commits = CommitActivity::default();
+            commits.semi_sync = Some(source);
+            semi_sync_state(&commits)
+        };
+        let healthy = state(|_| {});
+        assert_eq!(state(|source| source.waiting = 5), healthy);
+        assert_ne!(state(|source| source.lossless = false), healthy);
+        assert_ne!(state(|source| source.active = false), healthy);
+    }
 }
