@@ -155,7 +155,10 @@ fn configure_network(id: MachineId) -> anyhow::Result<()> {
     for other in MachineId::all().filter(|other| *other != id) {
         let (address, mac) = (other.address(), other.mac_address());
         // Like a host in another zone, a dead node is then silent instead of causing "no route to host".
-        ip(format!("neighbour add {address} lladdr {mac} dev {LINK} nud permanent"))?;
+        // The kernel may already have learnt the address from another node, and `add` would then fail.
+        ip(format!(
+            "neighbour replace {address} lladdr {mac} dev {LINK} nud permanent"
+        ))?;
         ip(format!("route add {} via {address}", other.pod_subnet()))?;
     }
     fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("enabling IP forwarding")
