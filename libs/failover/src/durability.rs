@@ -17,7 +17,7 @@
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyPhase, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
+use bloodraven_types::group::{ClaimKind, SemiSyncInForce, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{SemiSyncSource, ServerObservation};
@@ -271,13 +271,21 @@ impl Quorum {
     }
 }
 
+/// The server that was seen to wait for acknowledgements, unless the spec no longer asks for them. While a spec change is
+/// not applied yet, the lower wait count is used, because fewer acknowledgements require more proof.
+pub fn in_force(group: &Group) -> Option<SemiSyncInForce> {
+    let seen = group.status.semi_sync.as_ref()?.in_force?;
+    Some(SemiSyncInForce {
+        wait_count: seen.wait_count.min(wait_count(&group.spec)?),
+        ..seen
+    })
+}
+
 /// The ackers of `primary`, which may be the current or the former one. `None` if its commits wait for no
-/// acknowledgements. While a spec change is not applied yet, the lower wait count is used, because fewer
-/// acknowledgements require more proof.
+/// acknowledgements.
 pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
     let wanted = wait_count(&group.spec)?;
-    let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
-    let wait_count = in_force.map_or(wanted, |seen| seen.wait_count.min(wanted)).max(1);
+    let wait_count = in_force(group).map_or(wanted, |seen| seen.wait_count).max(1);
     let ackers = possible_ackers(group, primary);
     let spared = usize::try_from(wait_count - 1).unwrap_or(usize::MAX);
     let needed = ackers.len().saturating_sub(spared);
@@ -291,8 +299,7 @@ pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
 /// The ackers to stop so that this server cannot acknowledge any more commits. `None` if the server was not seen to
 /// wait for them.
 pub fn ackers_to_stop(group: &Group, primary: &SiteName, server: ServerUuid) -> Option<Quorum> {
-    let in_force = group.status.semi_sync.as_ref()?.in_force?;
-    if in_force.server_uuid == server {
+    if in_force(group)?.server_uuid == server {
         quorum(group, primary)
     } else {
         None

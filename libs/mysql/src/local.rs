@@ -1,8 +1,10 @@
 //! Probes, fences and guards the MySQL server next to a sidecar. Nothing in this module makes the server writable.
 //!
 //! ```text
-//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs     separate connections, so that a hung one blocks no other
+//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs ── semi-sync
 //! ```
+//!
+//! The connections are separate, so that a hung one blocks no other.
 //!
 //! The guard connection holds `GET_LOCK('bloodraven.lease')` with a `wait_timeout` chosen by the caller. An event
 //! inside mysqld fences the server when the lock is free, the server is writable (X-LEASE-03), and the lease time last
@@ -10,14 +12,16 @@
 //! access to the guard's table, but no privileges on other data. Only the purge of binary logs needs more.
 
 mod binary_logs;
+mod semi_sync;
 mod shutdown;
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::PoisonError;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use bloodraven_ports::{LocalDatabase, LocalError, LocalProbe, Password, SemiSyncWaits};
+use bloodraven_ports::{LocalDatabase, LocalError, LocalProbe, LocalSemiSync, Password, SemiSyncWaits};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
@@ -35,7 +39,7 @@ use crate::login::{self, LoginAttempt};
 use crate::options::ClientTls;
 use crate::process::ServerProcess;
 use crate::rows::{column, only_row, parse_column};
-use crate::semi_sync;
+use crate::semi_sync::{STATE_QUERY, parse_state};
 use crate::version;
 
 /// The address of the local server and the account to use.
@@ -78,6 +82,9 @@ pub struct LocalServer {
     events: Mutex<Option<Conn>>,
     space: Mutex<Option<Conn>>,
     logs: Mutex<Option<Conn>>,
+    semi_sync: Mutex<Option<Conn>>,
+    /// Whether the last statement about semi-sync needed the names of the old plugin.
+    has_legacy_plugin: AtomicBool,
 }
 
 impl LocalDatabase for LocalServer {
@@ -124,12 +131,12 @@ impl LocalDatabase for LocalServer {
 
     async fn enable_offline_mode(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
         const ENABLE_OFFLINE_MODE: &str = "SET GLOBAL offline_mode = ON";
-        let text = format!("{ENABLE_OFFLINE_MODE}; {}", semi_sync::STATE_QUERY);
+        let text = format!("{ENABLE_OFFLINE_MODE}; {STATE_QUERY}");
         let answer = self
             .run(&self.shut, &text, ENABLE_OFFLINE_MODE, self.options.fence_timeout)
             .await?;
         self.record_accepts_writes(false);
-        let found = semi_sync::parse_state(answer.get(1), answer.get(2)).map_err(LocalError::Unresponsive)?;
+        let found = parse_state(answer.get(1), answer.get(2)).map_err(LocalError::Unresponsive)?;
         Ok(found.source.map(|source| SemiSyncWaits {
             enabled: source.enabled,
             waiting: source.waiting,
@@ -172,6 +179,14 @@ impl LocalDatabase for LocalServer {
             .await?;
         let held: Result<Option<bool>, _> = only_row(&answer, 1).and_then(|row| column(row, "held"));
         held.map(|held| held.unwrap_or(false)).map_err(LocalError::Unresponsive)
+    }
+
+    async fn read_semi_sync(&self, with_status: bool) -> Result<Option<LocalSemiSync>, LocalError> {
+        Self::read_semi_sync(self, with_status).await
+    }
+
+    async fn restore_semi_sync(&self, wait_count: u32, has_fallen_back: bool) -> Result<(), LocalError> {
+        Self::restore_semi_sync(self, wait_count, has_fallen_back).await
     }
 
     async fn set_guard_deadline(&self, left: Duration) -> Result<(), LocalError> {
@@ -262,6 +277,8 @@ impl LocalServer {
             events: Mutex::default(),
             space: Mutex::default(),
             logs: Mutex::default(),
+            semi_sync: Mutex::default(),
+            has_legacy_plugin: AtomicBool::default(),
         }
     }
 
@@ -285,20 +302,6 @@ impl LocalServer {
         let (text, limit) = (space.report_statement(), FreeSpace::REPORT_INTERVAL);
         let reported = self.run(&self.space, &text, "SET", limit).await;
         reported.map(drop).map_err(std::io::Error::other)
-    }
-
-    /// Sets semi-sync variables. If the server does not know them, retries with the names of the old plugins.
-    async fn set_semi_sync(&self, statement: &'static str) -> Result<(), LocalError> {
-        let limit = self.options.fence_timeout;
-        match self.run(&self.shut, statement, statement, limit).await {
-            Err(LocalError::Refused {
-                code: UNKNOWN_VARIABLE, ..
-            }) => {
-                let old = semi_sync::with_legacy_names(statement);
-                self.run(&self.shut, &old, statement, limit).await.map(drop)
-            }
-            outcome => outcome.map(drop),
-        }
     }
 
     async fn is_event_scheduler_on(&self, slot: &Mutex<Option<Conn>>) -> Result<bool, LocalError> {
@@ -472,9 +475,6 @@ const fn is_session_lost(error: &mysql_async::Error) -> bool {
         | mysql_async::Error::Url(_) => true,
     }
 }
-
-/// `ER_UNKNOWN_SYSTEM_VARIABLE`.
-const UNKNOWN_VARIABLE: u16 = 1193;
 
 /// `ER_CLIENT_INTERACTION_TIMEOUT`.
 const CLIENT_INTERACTION_TIMEOUT: u16 = 4031;

@@ -8,10 +8,11 @@
 //! The `semisync_source` and `semisync_replica` plugins were added in 8.0.26. A server may still load the old
 //! `semisync_master` and `semisync_slave` plugins, which also ship with 8.4 and accept only the old variable names.
 
+use bloodraven_ports::LocalSemiSync;
 use bloodraven_types::observation::{SemiSync, SemiSyncReplica, SemiSyncSource};
 use mysql_async::Row;
 
-use crate::rows::{RowParseError, column};
+use crate::rows::{ResultSets, RowParseError, column, only_row};
 
 /// Reads the variables and status of both the source and the replica side.
 pub(crate) const STATE_QUERY: &str =
@@ -19,6 +20,10 @@ pub(crate) const STATE_QUERY: &str =
 
 /// The largest timeout that the server accepts, in milliseconds, so that a commit never completes unacknowledged.
 const MAX_TIMEOUT_MS: &str = "18446744073709551615";
+
+/// The timeout that a controller leaves behind when it turns semi-sync off. It tells the sidecar, whose copy of the group may be
+/// out of date, that this was intended.
+const TURNED_OFF_TIMEOUT_MS: &str = "18446744073709551614";
 
 /// A single statement, so that the server executes all of it even if the client disappears.
 pub(crate) const FENCE: &str = "SET GLOBAL offline_mode = ON, GLOBAL rpl_semi_sync_source_enabled = OFF, \
@@ -30,6 +35,73 @@ pub(crate) fn enable_source_statement(wait_count: u32) -> String {
         "SET GLOBAL rpl_semi_sync_source_wait_point = AFTER_SYNC, GLOBAL rpl_semi_sync_source_timeout = {MAX_TIMEOUT_MS}, \
          GLOBAL rpl_semi_sync_source_wait_no_replica = ON, GLOBAL rpl_semi_sync_source_wait_for_replica_count = {wait_count}, \
          GLOBAL rpl_semi_sync_source_enabled = ON"
+    )
+}
+
+/// Builds the statement with which a controller turns the source side on or off. A timeout that a user has set stays.
+pub(crate) fn switch_source_statement(enabled: bool) -> String {
+    let (value, from, to) = match enabled {
+        true => ("ON", TURNED_OFF_TIMEOUT_MS, MAX_TIMEOUT_MS),
+        false => ("OFF", MAX_TIMEOUT_MS, TURNED_OFF_TIMEOUT_MS),
+    };
+    format!(
+        "SET GLOBAL rpl_semi_sync_source_timeout = IF({TIMEOUT} = {from}, {to}, {TIMEOUT}), \
+         GLOBAL rpl_semi_sync_source_enabled = {value}"
+    )
+}
+
+const TIMEOUT: &str = "@@GLOBAL.rpl_semi_sync_source_timeout";
+const ENABLED: &str = "@@GLOBAL.rpl_semi_sync_source_enabled";
+const WAIT_COUNT: &str = "@@GLOBAL.rpl_semi_sync_source_wait_for_replica_count";
+
+/// The condition under which the sidecar leaves the settings alone.
+fn is_exempt() -> String {
+    format!("(@@GLOBAL.offline_mode = 1 OR @@GLOBAL.read_only = 1 OR {TIMEOUT} = {TURNED_OFF_TIMEOUT_MS})")
+}
+
+/// Builds the sidecar's query. It runs four times a second, so it avoids `SHOW VARIABLES`, which reads every variable.
+pub(crate) fn local_query(with_status: bool) -> String {
+    let status = match with_status {
+        true => "; SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%'",
+        false => "",
+    };
+    format!(
+        "SELECT {} AS is_exempt, {ENABLED} AS is_enabled, {WAIT_COUNT} AS wait_count, {TIMEOUT} = {MAX_TIMEOUT_MS} \
+         AND @@GLOBAL.rpl_semi_sync_source_wait_no_replica AND @@GLOBAL.rpl_semi_sync_source_wait_point = 'AFTER_SYNC' AS is_lossless{status}",
+        is_exempt()
+    )
+}
+
+/// Parses the result of [`local_query`].
+pub(crate) fn parse_local(answer: &ResultSets) -> Result<Option<LocalSemiSync>, RowParseError> {
+    let (row, status) = (only_row(answer, 0)?, answer.get(1));
+    let is_enabled: bool = column(row, "is_enabled")?;
+    let status_of = |name| status.map(|rows| value(rows, name)).transpose();
+    let found = LocalSemiSync {
+        is_lossless: is_enabled && column(row, "is_lossless")?,
+        wait_count: column(row, "wait_count")?,
+        has_fallen_back: status_of("Rpl_semi_sync_source_status")?
+            .map(|status| is_enabled && status.as_deref() == Some("OFF")),
+        waiting_commits: status_of("Rpl_semi_sync_source_wait_sessions")?
+            .map(number)
+            .transpose()?,
+    };
+    Ok((!column::<bool>(row, "is_exempt")?).then_some(found))
+}
+
+/// Builds the sidecar's repair. The server evaluates the condition again, since a fence or a controller may have come first.
+/// A fallback otherwise lasts until a replica has caught up, which never happens in a partition.
+pub(crate) fn restore_statement(wait_count: u32, has_fallen_back: bool) -> String {
+    let is_exempt = is_exempt();
+    let turn_off = match has_fallen_back {
+        true => format!("SET GLOBAL rpl_semi_sync_source_enabled = {ENABLED} AND {is_exempt}; "),
+        false => String::new(),
+    };
+    format!(
+        "{turn_off}SET GLOBAL rpl_semi_sync_source_timeout = IF({TIMEOUT} = {TURNED_OFF_TIMEOUT_MS}, {TIMEOUT}, {MAX_TIMEOUT_MS}), \
+         GLOBAL rpl_semi_sync_source_wait_point = AFTER_SYNC, GLOBAL rpl_semi_sync_source_wait_no_replica = ON, \
+         GLOBAL rpl_semi_sync_source_wait_for_replica_count = CAST(GREATEST({WAIT_COUNT}, {wait_count}) AS UNSIGNED), \
+         GLOBAL rpl_semi_sync_source_enabled = {ENABLED} OR NOT {is_exempt}"
     )
 }
 

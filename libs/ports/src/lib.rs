@@ -45,7 +45,7 @@ pub use database::{
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, LeaseStore, SidecarError, Sidecars};
-pub use local::{LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
+pub use local::{LocalDatabase, LocalError, LocalProbe, LocalSemiSync, SemiSyncWaits};
 pub use password::Password;
 pub use policy::{InvalidEntry, Policy, PolicyViolation};
 pub use ports::Ports;

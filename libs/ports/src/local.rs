@@ -31,6 +31,19 @@ pub struct SemiSyncWaits {
     pub waiting: u64,
 }
 
+/// The source side of semi-sync on a server that accepts writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalSemiSync {
+    /// Whether it is enabled, with settings that allow no commit without acknowledgements.
+    pub is_lossless: bool,
+    /// How many acknowledgements each commit waits for.
+    pub wait_count: u64,
+    /// Whether it is enabled but commits no longer wait, if the status was read.
+    pub has_fallen_back: Option<bool>,
+    /// The number of commits that are waiting, if the status was read.
+    pub waiting_commits: Option<u64>,
+}
+
 /// An error from the local server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
@@ -111,6 +124,27 @@ pub trait LocalDatabase: Send + Sync + 'static {
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
     fn hold_guard_lock(&self, wait_timeout_seconds: u32) -> impl Future<Output = Result<bool, LocalError>> + Send;
+
+    /// Reads the semi-sync settings, and optionally the status variables. Returns `None` if the server is read-only or in
+    /// offline mode, as during a fence, or if a controller has turned semi-sync off.
+    ///
+    /// # Errors
+    /// When the server has exited, is unreachable, or returns an error, as it does without the plugin.
+    fn read_semi_sync(
+        &self,
+        with_status: bool,
+    ) -> impl Future<Output = Result<Option<LocalSemiSync>, LocalError>> + Send;
+
+    /// Makes commits wait for at least `wait_count` acknowledgements, and ends a fallback to asynchronous replication if
+    /// there is one. Semi-sync stays off where [`read_semi_sync`](Self::read_semi_sync) would return `None`.
+    ///
+    /// # Errors
+    /// When the server has exited, is unreachable, or returns an error.
+    fn restore_semi_sync(
+        &self,
+        wait_count: u32,
+        has_fallen_back: bool,
+    ) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Tells the guard that writes are allowed for `left` from now. If no sidecar holds its lock, the guard fences when
     /// that time expires, and not earlier (X-LEASE-06). Each probe reads the server's time.

@@ -5,7 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::{DryRunError, Event, GuardProbe, ServerProbe, ServerProbeError, Work};
+use bloodraven_failover::lease::sidecar::{
+    DryRunError, Event, GuardProbe, SemiSyncProbe, ServerProbe, ServerProbeError, Work,
+};
 use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
 use bloodraven_ports::{Clock, LeaseError, LeaseStore, LocalDatabase, LocalError, Sidecars};
 use bloodraven_types::group::SiteSpec;
@@ -254,6 +256,33 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: StateStore, C: Clock> Side
         .boxed()
     }
 
+    fn read_semi_sync(&self, with_status: bool) -> RunningWork {
+        let server = Arc::clone(&self.server);
+        async move {
+            let read = server.read_semi_sync(with_status).await;
+            let found = read.inspect_err(|error| tracing::debug!(%error, "could not read the semi-sync settings"));
+            Some(Event::SemiSyncRead(found.ok().flatten().map(|found| SemiSyncProbe {
+                is_lossless: found.is_lossless,
+                wait_count: found.wait_count,
+                has_fallen_back: found.has_fallen_back,
+                waiting_commits: found.waiting_commits,
+            })))
+        }
+        .boxed()
+    }
+
+    fn restore_semi_sync(&self, wait_count: u32, has_fallen_back: bool) -> RunningWork {
+        let this = self.clone();
+        async move {
+            match this.server.restore_semi_sync(wait_count, has_fallen_back).await {
+                Ok(()) => this.error_log.log_recovery(SEMI_SYNC_RESTORE_FAILED),
+                Err(error) => this.error_log.log_failure(SEMI_SYNC_RESTORE_FAILED, error),
+            }
+            Some(Event::SemiSyncRestored)
+        }
+        .boxed()
+    }
+
     /// Blocks application connections.
     fn enable_offline_mode(&self) -> RunningWork {
         let this = self.clone();
@@ -416,6 +445,11 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: StateStore, C: Clock> Work
             Work::RestartEventScheduler => self.restart_event_scheduler(),
             Work::HoldGuardLock(seconds) => self.hold_guard_lock(seconds),
             Work::SendGuardDeadline(until) => self.send_guard_deadline(until),
+            Work::ReadSemiSync { with_status } => self.read_semi_sync(with_status),
+            Work::RestoreSemiSync {
+                wait_count,
+                has_fallen_back,
+            } => self.restore_semi_sync(wait_count, has_fallen_back),
             Work::DryRunLeaseWrite { over, content } => self.dry_run_lease_write(over, content),
             Work::ReadPrivileges => self.check_privileges(),
             Work::PersistPromises(record) => self.persist_promises(record, None),
@@ -445,6 +479,7 @@ const PROBE_FAILED: &str = "cannot probe the local server";
 const LEASE_READ_FAILED: &str = "cannot read the write lease";
 const LEASE_WRITE_FAILED: &str = "cannot renew the write lease";
 const PROMISE_FAILED: &str = "cannot get a promise from site";
+const SEMI_SYNC_RESTORE_FAILED: &str = "cannot restore the semi-sync settings";
 const DRY_RUN_FAILED: &str = "the site cannot be promoted";
 /// MySQL errors that mean the guard's table, or the account's privileges on it, are missing: unknown schema, unknown
 /// table, access denied.

@@ -4,23 +4,30 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::lease::sidecar::{
-    Event, GuardProbe, Notice, PersistedState, ServerProbe, ServerProbeError, Sidecar, SiteSettings, Work,
+    Event, GuardProbe, Notice, PersistedState, SemiSyncProbe, ServerProbe, ServerProbeError, Sidecar, SiteSettings,
+    Work,
 };
 use bloodraven_failover::lease::{HolderSettings, Input, PromiseRecord};
+use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, WriteLease};
 
 use crate::{ME, at, identity, lease, renewed, settings};
 
 fn spec_read(enabled: bool) -> Event {
-    Event::SpecRead(SiteSettings {
+    Event::SpecRead(site_settings(enabled))
+}
+
+fn site_settings(enabled: bool) -> SiteSettings {
+    SiteSettings {
         enabled,
         settings: HolderSettings {
             peers: BTreeSet::new(),
             ..settings(10)
         },
         peers: Vec::new(),
-    })
+        semi_sync_in_force: None,
+    }
 }
 
 fn probe_result(writable: bool, offline_mode: bool) -> Result<ServerProbe, ServerProbeError> {
@@ -377,5 +384,52 @@ fn only_a_possible_holder_gets_a_promise() {
             matches!(answer, SidecarAnswer::Promise(_))
         });
         assert_eq!(granted, expected);
+    }
+}
+
+/// Every weakening of semi-sync is undone while a failover would rely on it, and the status variables are read until no commit
+/// from that time can still be waiting.
+#[test]
+fn weakened_semi_sync_is_restored() {
+    let reads = |sidecar: &mut Sidecar, writable: bool| {
+        let work = sidecar.handle(at(0), probed(0, writable, false));
+        work.into_iter().find_map(|work| match work {
+            Work::ReadSemiSync { with_status } => Some(with_status),
+            _ => None,
+        })
+    };
+    let mut sidecar = start_sidecar(PersistedState::default());
+    assert_eq!(reads(&mut sidecar, true), None, "nothing relies on it");
+    let mut settings = site_settings(true);
+    settings.semi_sync_in_force = Some(SemiSyncInForce {
+        server_uuid: identity(ME).server_uuid,
+        wait_count: 2,
+    });
+    sidecar.handle(at(0), Event::SpecRead(settings));
+    assert_eq!(reads(&mut sidecar, false), None, "the server is fenced");
+
+    let read = |is_lossless, wait_count, has_fallen_back, waiting| {
+        Event::SemiSyncRead(Some(SemiSyncProbe {
+            is_lossless,
+            wait_count,
+            has_fallen_back: Some(has_fallen_back),
+            waiting_commits: Some(waiting),
+        }))
+    };
+    for (is_lossless, wait_count, has_fallen_back) in [(false, 2, false), (true, 1, false), (true, 2, true)] {
+        assert!(reads(&mut sidecar, true).is_some());
+        let restore = Work::RestoreSemiSync {
+            wait_count: 2,
+            has_fallen_back,
+        };
+        assert_eq!(
+            sidecar.handle(at(0), read(is_lossless, wait_count, has_fallen_back, 0)),
+            [restore, Work::Report(Notice::RestoringSemiSync)]
+        );
+        sidecar.handle(at(0), Event::SemiSyncRestored);
+        for (with_status, waiting) in [(true, 1), (true, 0), (false, 1)] {
+            assert_eq!(reads(&mut sidecar, true), Some(with_status));
+            assert_eq!(sidecar.handle(at(0), read(true, 2, false, waiting)), []);
+        }
     }
 }

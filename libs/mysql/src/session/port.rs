@@ -378,12 +378,13 @@ impl RoleStatements for MysqlSession {
     }
 
     async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", enabled)
+        self.switch_semi_sync(&semi_sync::switch_source_statement(enabled))
             .await
     }
 
     async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.set_semi_sync_enabled("rpl_semi_sync_replica_enabled", enabled)
+        let value = if enabled { "ON" } else { "OFF" };
+        self.switch_semi_sync(&format!("SET GLOBAL rpl_semi_sync_replica_enabled = {value}"))
             .await
     }
 

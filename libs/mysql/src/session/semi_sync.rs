@@ -21,9 +21,8 @@ impl MysqlSession {
     }
 
     /// Enables or disables the source or replica side of semi-sync. Does nothing if that plugin is not loaded.
-    pub(super) async fn set_semi_sync_enabled(&self, variable: &str, enabled: bool) -> Result<(), DatabaseError> {
-        let value = if enabled { "ON" } else { "OFF" };
-        match self.set_semi_sync(&format!("SET GLOBAL {variable} = {value}")).await {
+    pub(super) async fn switch_semi_sync(&self, statement: &str) -> Result<(), DatabaseError> {
+        match self.set_semi_sync(statement).await {
             Err(DatabaseError::Refused {
                 code: UNKNOWN_VARIABLE, ..
             }) => Ok(()),
@@ -36,7 +35,7 @@ impl MysqlSession {
         let outcome = self.set_semi_sync(semi_sync::FENCE).await;
         if matches!(outcome, Err(DatabaseError::Refused { .. })) {
             // Something else blocks the fence. Let clients reconnect, and make commits wait for acknowledgements again.
-            self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", true).await?;
+            self.switch_semi_sync(&semi_sync::switch_source_statement(true)).await?;
             self.execute_change("SET GLOBAL offline_mode = OFF").await?;
         }
         outcome

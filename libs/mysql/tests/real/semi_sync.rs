@@ -68,3 +68,49 @@ async fn a_sidecars_fence_does_not_acknowledge_a_waiting_commit() {
     assert!(observed.is_fenced() && !observed.offline_mode, "{observed:?}");
     assert!(session.read_semi_sync().await.unwrap().source.unwrap().enabled);
 }
+
+/// With its limited privileges, the sidecar finds and undoes each weakening, including a fallback that has already happened.
+/// It leaves semi-sync off if a fence or a controller turned it off.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sidecar_restores_what_an_administrator_weakened() {
+    let lab = one_server("semi-restore").await;
+    create_table(&lab).await;
+    let (mut session, server) = (session(&lab, SOURCE).await, local_server(&lab, SOURCE));
+    let mut root = lab.mysql(SOURCE).await.unwrap();
+    session.require_semi_sync_acks(2).await.unwrap();
+    let healthy = server.read_semi_sync(true).await.unwrap().unwrap();
+    assert!(
+        healthy.is_lossless && healthy.has_fallen_back == Some(false),
+        "{healthy:?}"
+    );
+    for (change, has_fallen_back) in [
+        ("timeout = 1000", false),
+        ("enabled = OFF", false),
+        ("wait_point = AFTER_COMMIT", false),
+        ("wait_for_replica_count = 1", false),
+        ("wait_no_replica = OFF", true),
+        ("timeout = 1; CREATE DATABASE unacknowledged", true),
+    ] {
+        let change = format!("SET GLOBAL rpl_semi_sync_source_{change}");
+        root.query_drop(&change).await.unwrap();
+        let found = server.read_semi_sync(true).await.unwrap().unwrap();
+        assert_ne!(found, healthy, "{change}");
+        assert_eq!(found.has_fallen_back, Some(has_fallen_back), "{change}");
+        server.restore_semi_sync(2, has_fallen_back).await.unwrap();
+        assert_eq!(server.read_semi_sync(true).await.unwrap(), Some(healthy), "{change}");
+    }
+
+    session.set_semi_sync_source(false).await.unwrap();
+    for is_fence in [false, true] {
+        assert_eq!(server.read_semi_sync(false).await.unwrap(), None);
+        server.restore_semi_sync(2, true).await.unwrap();
+        assert!(
+            !session.read_semi_sync().await.unwrap().source.unwrap().enabled,
+            "{is_fence}"
+        );
+        session.set_semi_sync_source(true).await.unwrap();
+        assert!(session.read_semi_sync().await.unwrap().source.unwrap().lossless);
+        server.enable_offline_mode().await.unwrap();
+        server.release_waiting_commits().await.unwrap();
+    }
+}

@@ -69,6 +69,7 @@ impl WorldState {
             }
             Statement::Kill(id) => server.kill(*id).map_err(refuse)?,
             Statement::SetSemiSyncSource(enabled) => {
+                server.is_semi_sync_turned_off = !enabled;
                 server.switch_semi_sync(*enabled);
                 if !enabled {
                     self.acknowledge_all_waiting(&call.site);

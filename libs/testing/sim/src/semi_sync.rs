@@ -33,6 +33,12 @@ impl Server {
         seen
     }
 
+    /// The source side, unless the sidecar must leave it alone.
+    pub(crate) fn semi_sync_for_sidecar(&self) -> Option<SemiSyncSource> {
+        let is_exempt = self.offline_mode || self.mysqld.visible_variables().read_only || self.is_semi_sync_turned_off;
+        self.semi_sync(0).source.filter(|_| !is_exempt)
+    }
+
     /// Makes commits wait for `wait_count` acknowledgements. Requires the plugin.
     pub(crate) const fn protect_commits(&mut self, wait_count: u32) -> Result<(), Refusal> {
         let Some(source) = &mut self.examination.semi_sync else {
@@ -42,6 +48,7 @@ impl Server {
         source.active = true;
         source.lossless = true;
         source.wait_for = wait_count as u64;
+        self.is_semi_sync_turned_off = false;
         Ok(())
     }
 

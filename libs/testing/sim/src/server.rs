@@ -109,6 +109,8 @@ pub struct Server {
     pub settings: ServerSettings,
     /// The replica's side of semi-sync; absent without its plugin.
     pub semi_sync_replica: Option<bool>,
+    /// Whether a controller has turned the source side of semi-sync off.
+    pub is_semi_sync_turned_off: bool,
     /// The server's reachability.
     pub link: Link,
     /// Whether the process is frozen and responds to neither controllers nor clients.
@@ -164,6 +166,7 @@ impl Server {
             gtid_mode: GtidMode::On,
             examination: clean_examination(),
             semi_sync_replica: None,
+            is_semi_sync_turned_off: false,
             link: Link::Up,
             frozen: false,
             restarted_at: None,

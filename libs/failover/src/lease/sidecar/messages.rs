@@ -28,6 +28,19 @@ pub struct GuardProbe {
     pub has_fenced: bool,
 }
 
+/// The source side of semi-sync on a server that accepts writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SemiSyncProbe {
+    /// Whether it is enabled, with settings that allow no commit without acknowledgements.
+    pub is_lossless: bool,
+    /// How many acknowledgements each commit waits for.
+    pub wait_count: u64,
+    /// Whether it is enabled but commits no longer wait, if the status was read.
+    pub has_fallen_back: Option<bool>,
+    /// The number of commits that are waiting, if the status was read.
+    pub waiting_commits: Option<u64>,
+}
+
 /// The reason why a probe failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerProbeError {
@@ -68,6 +81,10 @@ pub enum Event {
     /// Whether the guard accepted the deadline for writes, which a guard from an older release cannot. `None` if the
     /// server did not respond.
     GuardDeadlineSent(Option<bool>),
+    /// The semi-sync settings. `None` if they could not be read, or if a fence or a controller has turned semi-sync off.
+    SemiSyncRead(Option<SemiSyncProbe>),
+    /// A request to restore the semi-sync settings has completed.
+    SemiSyncRestored,
     /// The result of a dry-run write of the lease.
     DryRunCompleted(Result<(), DryRunError>),
     /// The privileges that the account lacks.
@@ -121,6 +138,18 @@ pub enum Work {
     HoldGuardLock(u32),
     /// Send the guard the deadline for writes.
     SendGuardDeadline(MonotonicTime),
+    /// Read the semi-sync settings.
+    ReadSemiSync {
+        /// Whether to read the status variables too, which costs time for each of the server's sessions.
+        with_status: bool,
+    },
+    /// Make commits wait for acknowledgements again.
+    RestoreSemiSync {
+        /// How many acknowledgements each commit must wait for.
+        wait_count: u32,
+        /// Whether the server has fallen back to asynchronous replication.
+        has_fallen_back: bool,
+    },
     /// Write the lease as a dry run.
     DryRunLeaseWrite {
         /// The version to overwrite.
@@ -151,6 +180,8 @@ pub enum Notice {
     GuardFenced,
     /// The guard is from an older release and does not support deadlines. It fences as soon as the sidecar exits.
     GuardOutdated,
+    /// Semi-sync was weakened on the primary, and is being restored.
+    RestoringSemiSync,
     /// The lease has an older epoch than one that was held or consented to, so the API server's data is outdated.
     EpochRegressed {
         /// The epoch in the lease.

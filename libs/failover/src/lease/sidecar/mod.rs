@@ -14,19 +14,22 @@ mod guard;
 mod messages;
 mod promise_requests;
 mod selftest;
+mod semi_sync;
 mod settings;
 
 use std::time::Duration;
 
+use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest, SidecarStatus};
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, WriteLease};
 
-pub use messages::{DryRunError, Event, GuardProbe, Notice, ServerProbe, ServerProbeError, Work};
+pub use messages::{DryRunError, Event, GuardProbe, Notice, SemiSyncProbe, ServerProbe, ServerProbeError, Work};
 pub use settings::SiteSettings;
 
 use self::epochs::EpochCheck;
 use self::guard::Guard;
 use self::selftest::{DRY_RUN_INTERVAL, DRY_RUN_RETRY_INTERVAL, SelfTest};
+use self::semi_sync::SemiSyncWatch;
 use super::{Action, GuardTimeout, Holder, Input, PromiseRecord, Promises, ServerState, change};
 
 /// How long a dry-run write of the lease may take.
@@ -69,6 +72,7 @@ pub struct Sidecar {
     guard_sleeps: bool,
     guard: Guard,
     epochs: EpochCheck,
+    semi_sync: SemiSyncWatch,
 }
 
 impl Sidecar {
@@ -86,6 +90,7 @@ impl Sidecar {
             guard_sleeps: false,
             guard: Guard::default(),
             epochs: EpochCheck::default(),
+            semi_sync: SemiSyncWatch::default(),
         }
     }
 
@@ -123,6 +128,8 @@ impl Sidecar {
                 self.test.guard_held = held;
             }
             Event::GuardDeadlineSent(understood) => self.guard.handle_response(understood, &mut work),
+            Event::SemiSyncRead(found) => self.semi_sync.handle_read(self.semi_sync_in_force(), found, &mut work),
+            Event::SemiSyncRestored => self.semi_sync.handle_restored(),
             Event::DryRunCompleted(outcome) => {
                 self.in_flight.rehearsal = false;
                 let again = if outcome.is_ok() {
@@ -204,6 +211,12 @@ impl Sidecar {
     fn longest_lease_duration(&self) -> Option<LeaseDuration> {
         let recorded = self.holder.as_ref().and_then(Holder::lease).map(|lease| lease.duration);
         recorded.max(self.config.as_ref().map(|config| config.settings.duration))
+    }
+
+    /// The semi-sync settings to keep. A fence must be free to release the commits that wait.
+    fn semi_sync_in_force(&self) -> Option<SemiSyncInForce> {
+        let is_fencing = matches!(self.holder.as_ref()?.server_state(), ServerState::Fencing(_));
+        self.config.as_ref()?.semi_sync_in_force.filter(|_| !is_fencing)
     }
 
     fn status(&self, now: MonotonicTime) -> SidecarStatus {
@@ -335,6 +348,7 @@ impl Sidecar {
                 self.test.boots_writable = look.writable && (was_gone || self.test.boots_writable);
                 self.readmit_applications(look, work);
                 self.guard.handle_probe(now, look, work);
+                self.semi_sync.handle_probe(self.semi_sync_in_force(), look, work);
                 Input::Probed {
                     sent,
                     server_uuid: look.server_uuid,

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use bloodraven_types::enums::Durability;
-use bloodraven_types::group::SiteSpec;
+use bloodraven_types::group::{SemiSyncInForce, SiteSpec};
 use bloodraven_types::latest::Group;
 use bloodraven_types::{LeaseDuration, SiteName, SiteRole};
 
+use crate::durability;
 use crate::lease::HolderSettings;
 
 /// The sidecar's settings, as of the last read of the group.
@@ -18,6 +19,8 @@ pub struct SiteSettings {
     pub settings: HolderSettings,
     /// Every other `PrimaryCandidate`, with its address.
     pub peers: Vec<SiteSpec>,
+    /// The server and the wait count on which an emergency failover would rely.
+    pub semi_sync_in_force: Option<SemiSyncInForce>,
 }
 
 impl SiteSettings {
@@ -46,6 +49,7 @@ impl SiteSettings {
                 may_kill: can_kill && spec.kill_on_fence_timeout.unwrap_or(true),
             },
             peers,
+            semi_sync_in_force: durability::in_force(group),
         })
     }
 }

@@ -198,6 +198,12 @@ fn enforce(desired: &Desired<'_>, evidence: &Evidence, Clients { source, known }
         )));
     }
     if source.enabled && source.lossless && source.wait_for == u64::from(wait_count) {
+        if !source.active {
+            return record_in_force(group, None).done(Some(
+                "the server has fallen back to asynchronous replication: writes are not protected until a replica has caught up"
+                    .to_owned(),
+            ));
+        }
         let (server_uuid, _) = *evidence.executed()?;
         return record_in_force(
             group,

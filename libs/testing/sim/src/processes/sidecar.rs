@@ -11,7 +11,7 @@ use bloodraven_controllers::sidecar::{
 };
 use bloodraven_failover::lease::sidecar::{Event, Notice, ServerProbeError, Work};
 use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
-use bloodraven_ports::{Clock as _, LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
+use bloodraven_ports::{Clock as _, LocalDatabase, LocalError, LocalProbe, LocalSemiSync, SemiSyncWaits};
 use bloodraven_types::lease::SidecarAnswer;
 use bloodraven_types::{LeaseEpoch, MonotonicTime, SiteName};
 use futures::FutureExt;
@@ -22,6 +22,7 @@ use crate::blocking::SIDECAR_SESSION;
 use crate::clock::SimClock;
 use crate::mutant::Mutant;
 use crate::mysqld::{Statement, Variable};
+use crate::server::Server;
 use crate::sidecars::{SidecarListener, SimSidecars};
 use crate::store::SimStore;
 use crate::world::{World, WorldState};
@@ -109,6 +110,7 @@ fn reporter(world: &World, site: &SiteName) -> Reporter {
             Notice::FenceProven => "fence verified",
             Notice::Killing => "killing mysqld",
             Notice::GuardFenced => "the guard fenced the server",
+            Notice::RestoringSemiSync => "restoring semi-sync",
             Notice::GuardOutdated => "the guard is outdated",
             Notice::EpochRegressed { .. } => "the lease's epoch decreased",
         };
@@ -229,7 +231,7 @@ impl SimServer {
     }
 
     /// Changes the server with one statement.
-    async fn run(&self, what: &'static str, change: impl FnOnce(&mut crate::server::Server)) -> Result<(), LocalError> {
+    async fn run(&self, what: &'static str, change: impl FnOnce(&mut Server)) -> Result<(), LocalError> {
         self.reach().await?;
         let mut state = self.world.state();
         state.change_as_sidecar(&self.site, self.world.process_name(), what, change);
@@ -317,6 +319,27 @@ impl LocalDatabase for SimServer {
         Ok(waits)
     }
 
+    async fn read_semi_sync(&self, with_status: bool) -> Result<Option<LocalSemiSync>, LocalError> {
+        let state = self.world.state();
+        state.probe_locally(&self.site).map_err(to_local_error)?;
+        let source = state.servers.get(&self.site).and_then(Server::semi_sync_for_sidecar);
+        Ok(source.map(|source| LocalSemiSync {
+            is_lossless: source.enabled && source.lossless,
+            wait_count: source.wait_for,
+            has_fallen_back: with_status.then_some(source.enabled && !source.active),
+            waiting_commits: with_status.then_some(source.waiting),
+        }))
+    }
+
+    async fn restore_semi_sync(&self, wait_count: u32, _: bool) -> Result<(), LocalError> {
+        self.run("restoring semi-sync", |server| {
+            if server.semi_sync_for_sidecar().is_some() {
+                _ = server.protect_commits(wait_count);
+            }
+        })
+        .await
+    }
+
     async fn kill_unprivileged_sessions(&self) -> Result<(), LocalError> {
         self.run("killing sessions", |server| {
             let offline = server.offline_mode;
@@ -327,11 +350,8 @@ impl LocalDatabase for SimServer {
     }
 
     async fn release_waiting_commits(&self) -> Result<(), LocalError> {
-        self.run(
-            "releasing waiting commits",
-            crate::server::Server::release_waiting_commits,
-        )
-        .await
+        self.run("releasing waiting commits", Server::release_waiting_commits)
+            .await
     }
 
     async fn disable_offline_mode(&self, semi_sync: bool) -> Result<(), LocalError> {

@@ -54,6 +54,10 @@ pub(super) const MEANINGS: &[(&str, &str)] = &[
         "No client was told that these commits succeeded. They may become errant transactions.",
     ),
     (
+        "restoring the semi-sync settings, which were changed on the server; to commit without acknowledgements, set spec.durability to Async",
+        "Someone has set an `rpl_semi_sync_source_*` variable on the primary.",
+    ),
+    (
         "the guard inside mysqld fenced the server: no sidecar held the guard's lock, and the last lease deadline it received had passed",
         "The sidecar was down or disconnected for longer than the write lease.",
     ),

@@ -13,7 +13,8 @@ use bloodraven_types::{Outcome, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::emergency::fixture::{
-    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_one_writer, assert_outage_within, is_writable, print_summary,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, WRITE_TIMEOUT, assert_one_writer, assert_outage_within, is_writable,
+    print_summary,
 };
 use crate::support::eventually;
 
@@ -70,6 +71,42 @@ async fn a_partitioned_primary_is_replaced_early_without_data_loss() -> TestResu
     print_summary("cut from everything but its clients, semi-sync", &run, &report);
     assert_nothing_lost(&report);
     assert_outage_within(&report, MAX_OUTAGE);
+    stack.down().await?;
+    Ok(())
+}
+
+/// If the semi-sync timeout is lowered on a primary that no controller can reach, its sidecar restores it, so the partition that
+/// follows causes neither a loss nor a second writer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lowered_timeout_is_restored_without_the_controllers() -> TestResult {
+    let mut fixture = Fixture::start(options("semi-lowered").with_lines()).await?;
+    let mut session = fixture.stack.lab().mysql(FIRST).await?;
+    let links = fixture.stack.site_links()?;
+    links.cut(&[SiteLink::Administration]);
+    session
+        .query_drop("SET GLOBAL rpl_semi_sync_source_timeout = 1000")
+        .await?;
+    let restored = eventually("the timeout to be restored", Duration::from_secs(2), async || {
+        let query = "SELECT @@GLOBAL.rpl_semi_sync_source_timeout > 1000";
+        Ok(session
+            .query_first::<bool, _>(query)
+            .await?
+            .filter(|restored| *restored))
+    })
+    .await;
+    // A commit keeps the timeout that it began with.
+    fixture
+        .stack
+        .wait_for_writes(&fixture.ledger, 50, WRITE_TIMEOUT)
+        .await?;
+    links.cut(&SiteLink::ALL);
+    let run = fixture.wait_for_promotion().await?;
+    let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
+    assert!(matches!(proof, Some(StopProof::AckersStopped { .. })), "{run:#?}");
+    fixture.stack.site_links()?.heal();
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
+    assert_nothing_lost(&report);
+    restored?;
     stack.down().await?;
     Ok(())
 }
