@@ -58,6 +58,10 @@ pub(super) const MEANINGS: &[(&str, &str)] = &[
         "Someone has set an `rpl_semi_sync_source_*` variable on the primary.",
     ),
     (
+        "cannot restore the semi-sync settings",
+        "The sidecar tries again at its next probe. Until then, commits may not wait for acknowledgements.",
+    ),
+    (
         "the guard inside mysqld fenced the server: no sidecar held the guard's lock, and the last lease deadline it received had passed",
         "The sidecar was down or disconnected for longer than the write lease.",
     ),
