@@ -42,7 +42,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999, seccompProfile: {type: RuntimeDefault}}
       initContainers:
         - name: copy-to
-          image: bloodraven:0.3.0
+          image: bloodraven:0.4.0
           command: [/usr/bin/bloodraven-backup, copy-to, /opt/bloodraven/bloodraven-backup]
           securityContext: &restricted {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
@@ -110,7 +110,7 @@ spec:
           securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
           containers:
             - name: request
-              image: bloodraven:0.3.0
+              image: bloodraven:0.4.0
               command: [/usr/bin/kubectl-bloodraven, backup, orders]
               securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 ---
@@ -131,7 +131,7 @@ spec:
           securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
           containers:
             - name: request
-              image: bloodraven:0.3.0
+              image: bloodraven:0.4.0
               command: [/usr/bin/kubectl-bloodraven, backup, orders, --verify]
               securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 ---

@@ -30,7 +30,7 @@ spec:
         - {key: shipstream.io/db-readonly-orders, operator: Exists, effect: NoExecute}
       initContainers:
         - name: bloodraven-sidecar
-          image: bloodraven:0.3.0
+          image: bloodraven:0.4.0
           # The sidecar starts before mysqld and stops after it, then releases the write lease so that another site can
           # take over immediately. Before Kubernetes 1.29, put this container under `containers`, omit restartPolicy, and
           # give it the preStop hook `httpGet: {path: /prestop, port: 8080}`.

@@ -1,4 +1,4 @@
-# For a group with spec.credentials: lets the controllers that connect to its servers read only those Secrets. Apply it
+# For a group with spec.credentials or spec.source: lets the controllers that connect to its servers read only those Secrets. Apply it
 # in the group's namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -7,7 +7,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [orders-accounts, orders-controllers, orders-mysql-ca]
+    resourceNames: [orders-accounts, orders-controllers, orders-mysql-ca, orders-source]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

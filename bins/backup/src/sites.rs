@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_failover::fitness;
+use bloodraven_failover::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 use bloodraven_ports::ServerAddress;
@@ -30,6 +31,8 @@ pub(crate) struct Server {
     pub(crate) uuid: String,
     pub(crate) session: Administrator,
     timeout: Duration,
+    /// Whether it is the head of a standby, which logs transactions although it is read-only.
+    is_head: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -56,12 +59,14 @@ impl Server {
         let site = group
             .site(&last.site)
             .context("the last primary is not in spec.sites")?;
-        Self::open(
+        let mut server = Self::open(
             clients,
             ServerAddress::client(group, site),
             last.server_uuid.to_string(),
         )
-        .await
+        .await?;
+        server.is_head = standby::is_head(group, &site.name) && !standby::is_being_seeded(group);
+        Ok(server)
     }
 
     pub(crate) async fn connect(clients: &Clients, group: &Group, site: &SiteSpec) -> Result<Self> {
@@ -81,6 +86,7 @@ impl Server {
             address,
             uuid,
             timeout: options.statement_timeout,
+            is_head: false,
         })
     }
 
@@ -99,7 +105,7 @@ impl Server {
             logged: executed.union(&without_owners(&row.get::<String>("owned")?).parse()?),
             executed,
             purged: row.get("purged")?,
-            is_writable: row.get::<u8>("read_only")? == 0,
+            is_writable: row.get::<u8>("read_only")? == 0 || self.is_head,
             partial_revokes: row.get::<u8>("partial_revokes")? == 1,
             plugins: sql::split_plugins(&row.get::<String>("plugins")?),
         })

@@ -141,14 +141,33 @@ impl Server {
             .with_context(|| format!("changing the spec of {}", group.key))
     }
 
-    async fn patch(&self, group: &Group, patch: &serde_json::Value) -> Result<WriteOutcome, kube::Error> {
+    /// Changes the spec and sets an annotation in one write, and returns the result. `None` if the group has changed since it
+    /// was read.
+    pub(crate) async fn patch_spec_and_annotation(
+        &self,
+        group: &Group,
+        spec: Value,
+        (key, value): (&str, String),
+        dry_run: bool,
+    ) -> anyhow::Result<Option<Group>> {
+        let metadata =
+            json!({ "uid": group.uid, "resourceVersion": group.resource_version, "annotations": { key: value } });
         let params = PatchParams {
-            field_manager: Some("kubectl-bloodraven".to_owned()),
-            ..PatchParams::default()
+            dry_run,
+            ..patch_params()
         };
+        let patch = Patch::Merge(json!({ "metadata": metadata, "spec": spec }));
+        match self.groups().patch(&group.key.name, &params, &patch).await {
+            Ok(stored) => Ok(Some(bloodraven_crd::latest::read(serde_json::to_value(stored)?)?)),
+            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("changing the spec of {}", group.key)),
+        }
+    }
+
+    async fn patch(&self, group: &Group, patch: &serde_json::Value) -> Result<WriteOutcome, kube::Error> {
         match self
             .groups()
-            .patch(&group.key.name, &params, &Patch::Merge(patch))
+            .patch(&group.key.name, &patch_params(), &Patch::Merge(patch))
             .await
         {
             Ok(_) => Ok(WriteOutcome::Done),
@@ -299,6 +318,13 @@ pub(crate) fn validate_group_name(name: &str) -> anyhow::Result<()> {
         bail!("invalid group name {name:?}: only a-z, 0-9, - and . are allowed");
     }
     Ok(())
+}
+
+fn patch_params() -> PatchParams {
+    PatchParams {
+        field_manager: Some("kubectl-bloodraven".to_owned()),
+        ..PatchParams::default()
+    }
 }
 
 fn resource() -> ApiResource {

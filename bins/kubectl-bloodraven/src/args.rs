@@ -1,6 +1,7 @@
 //! Command-line arguments. The doc comments in this module are the `--help` text.
 
 pub(crate) mod backup;
+pub(crate) mod standby;
 mod values;
 
 use std::path::PathBuf;
@@ -179,6 +180,10 @@ pub(crate) enum Verb {
     /// codes: 0 succeeded (with --no-wait: accepted), 1 not started or not canceled, 2 failed or superseded, 6
     /// interrupted or no longer reporting, 64 usage error, 69 API server unreachable or request refused.
     Restore(backup::Restore),
+    /// Give a standby group the data of its source.
+    Seed(standby::Seed),
+    /// Make a standby group writable, once its source is read-only and the group has all of its transactions.
+    Cutover(standby::Cutover),
     /// Print the version of the plugin.
     Version,
     /// Other tools' names for promote. It runs nothing, because their arguments mean other things.

@@ -5,6 +5,7 @@ pub(crate) mod last_site;
 
 use anyhow::{Context as _, bail};
 use bloodraven_failover::durability;
+use bloodraven_failover::standby;
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
@@ -45,6 +46,12 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
     let site = SiteName::new(&options.site);
     for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
+        if standby::is_standby(&group) {
+            eprintln!(
+                "no site was chosen: the group is a standby, and takes any PrimaryCandidate as its head; give {site} that role"
+            );
+            return Ok(exit::NOT_STARTED);
+        }
         let is_recovery_site = group
             .site(&site)
             .is_some_and(|site| site.role == SiteRole::DisasterRecovery);

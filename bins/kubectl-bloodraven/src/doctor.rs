@@ -30,8 +30,10 @@ use crate::prepare::{is_managed, sort_by_severity};
 use crate::render;
 use crate::servers::args::Doctor;
 use crate::servers::connections::connect_to_sites;
+use crate::servers::connections::value;
 use crate::servers::passwords;
 use crate::servers::restarts::check_restarts;
+use crate::standby::checks::{self, SiteVariables};
 
 /// The timeout for a DNS lookup.
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,7 +43,9 @@ const EXIT_ERRORS: u8 = 2;
 /// Runs the checks and prints the findings.
 pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
-    let mut found = check_servers(server, &group, options).await?;
+    let mut variables = Vec::new();
+    let mut found = check_servers(server, &group, options, &mut variables).await?;
+    found.extend(checks::for_doctor(server, &group, options.source_address.as_deref(), &variables).await);
     let objects = read_related_objects(server, &group).await;
     found.extend(without_repeated_problems(
         judge_group(&group, &objects, clock::now()),
@@ -65,14 +69,28 @@ fn report(group: &Group, found: &[Finding]) -> Value {
     json!({ "group": group.key, "severity": worst_severity(found), "findings": found })
 }
 
-async fn check_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow::Result<Vec<Finding>> {
+/// Adds the `variables` that are compared with those of a standby's source.
+async fn check_servers(
+    server: &Server,
+    group: &Group,
+    options: &Doctor,
+    variables: &mut Vec<SiteVariables>,
+) -> anyhow::Result<Vec<Finding>> {
     let Some(login) = passwords::administrator_credentials(server, group, &options.access).await? else {
         let detail = "not checked: the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
         let fix = "pass a MySQL administrator's credentials with --user or --secret";
         return Ok(vec![Finding::note(detail).with_fix(fix)]);
     };
     let known = passwords::resolve_accounts(server, group, &options.accounts).await?;
-    let sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
+    let mut sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
+    for site in sites.facts.keys() {
+        let answer = sites.client.query(site, SiteVariables::QUERY).await.unwrap_or_default();
+        let found = value(&answer, "server_id").zip(value(&answer, "lower_case"));
+        variables.extend(found.map(|(server_id, lower_case_table_names)| SiteVariables {
+            server_id,
+            lower_case_table_names,
+        }));
+    }
     let survey = Survey {
         group,
         accounts: &known.accounts,

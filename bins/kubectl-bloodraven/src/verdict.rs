@@ -13,6 +13,7 @@ use bloodraven_failover::binary_logs::problems::AT_RISK;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_failover::standby;
 use bloodraven_failover::status::readiness::{NEEDED_CONTROLLERS, reason};
 use bloodraven_failover::status::summary;
 use bloodraven_failover::view::primary;
@@ -22,7 +23,7 @@ use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::group::{
     CACHE_READY_CONDITION, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, READY_CONDITION, SiteStatus,
 };
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, SourceState};
 use bloodraven_types::{Phase, SiteState, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -209,6 +210,14 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
     let is_unreachable = |site: &&SiteStatus| site.state == SiteState::Unreachable;
     let unreachable = || group.status.sites.iter().filter(is_unreachable);
     let primary = primary::published(group).filter(|primary| unreachable().all(|site| site.name != primary.as_str()));
+    if let Some(state) = standby::summary::following(group).filter(|state| !state.holds && standby::is_standby(group)) {
+        let level = if state.reason == SourceState::Connecting.as_str() {
+            Level::Changing
+        } else {
+            Level::Warning
+        };
+        return level.explained("Not following", state.message);
+    }
     let Some(primary) = primary else {
         // Between the probes of the former and the new primary, `activeSite` is empty.
         if let ([only], true) = (writable_sites(group).as_slice(), is_settling(group, now)) {
@@ -238,6 +247,9 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
     match problem {
         Some(_) if is_settling(group, now) => settling(primary.as_str()),
         Some(detail) => Level::Warning.explained("Degraded", detail),
+        None if standby::is_standby(group) => {
+            Level::Healthy.explained("Standby", format!("{primary} follows the source"))
+        }
         None => Level::Healthy.explained("Healthy", format!("{primary} accepts writes")),
     }
 }
@@ -270,6 +282,7 @@ pub(crate) fn is_settling(group: &Group, now: Timestamp) -> bool {
             && site.problems.iter().any(|problem| !problem.unfit_for.is_empty())
     };
     is_recent
+        && !standby::is_standby(group)
         && !group
             .status
             .sites

@@ -1,9 +1,12 @@
 //! The topology manager's metrics.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::sync::{Mutex, PoisonError};
 
 use bloodraven_controllers::topology_manager::report::Report;
 use bloodraven_failover::fitness;
+use bloodraven_types::latest::{SourceState, SourceStatus};
 
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{GroupKey, SiteRole, SiteState};
@@ -25,6 +28,10 @@ const UNFIT: &str = "bloodraven_site_unfit";
 const LOGS_AT_RISK: &str = "bloodraven_site_binary_logs_at_risk";
 const LOGS_UNMANAGED: &str = "bloodraven_site_binary_logs_unmanaged";
 const ARCHIVING: &str = "bloodraven_archiving";
+const STANDBY: &str = "bloodraven_standby";
+const SOURCE_FOLLOWED: &str = "bloodraven_source_followed";
+const SOURCE_LAG: &str = "bloodraven_source_lag_seconds";
+const SOURCE_INFO: &str = "bloodraven_source_info";
 const AUTOMATION_HELD: &str = "bloodraven_automation_held";
 const FAILOVER_READY: &str = "bloodraven_failover_ready";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
@@ -49,7 +56,7 @@ pub(crate) fn describe_metrics() {
     );
     metrics::describe_gauge!(
         WRITABLE_SITES,
-        "Number of writable sites in a group; investigate any value other than 1."
+        "Number of writable sites in a group; investigate any value other than 1, or than 0 in a standby."
     );
     metrics::describe_gauge!(
         WITHOUT_WRITABLE_SITE,
@@ -83,6 +90,22 @@ pub(crate) fn describe_metrics() {
     metrics::describe_gauge!(
         ARCHIVING,
         "1 while the group's archiver works, 0 while it does not report or is over 10 minutes behind, and -1 without an archive."
+    );
+    metrics::describe_gauge!(
+        STANDBY,
+        "1 while the group is a standby, in which no site is meant to be writable."
+    );
+    metrics::describe_gauge!(
+        SOURCE_FOLLOWED,
+        "1 while the head of a standby replicates from its source, and 0 if not. NaN for other groups."
+    );
+    metrics::describe_gauge!(
+        SOURCE_LAG,
+        "The lag of a standby's head behind its source, in seconds; -1 when it is unknown."
+    );
+    metrics::describe_gauge!(
+        SOURCE_INFO,
+        "1 for the address of the source that a standby follows, and 0 for earlier ones."
     );
     metrics::describe_gauge!(RECLONING, "1 for a site that is being recloned.");
     metrics::describe_gauge!(
@@ -156,10 +179,34 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
             metrics::gauge!(LOGS_UNMANAGED, &labels).set(f64::from(is_unmanaged));
         }
         Report::Archiving(works) => metrics::gauge!(ARCHIVING, &labels(group, &[])).set(works.map_or(-1.0, f64::from)),
+        Report::Standby(is_standby, source) => report_source(group, is_standby, source),
         Report::InFlight(kind, is_live) => {
             metrics::gauge!(IN_FLIGHT, &labels(group, &[("kind", &kind)])).set(f64::from(u8::from(is_live)));
         }
         Report::CloneStarted(site) => metrics::counter!(RECLONES, &labels(group, &[("site", site)])).increment(1),
+    }
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "a gauge need not be exact above 2^53 seconds of lag"
+)]
+fn report_source(group: &GroupKey, is_standby: bool, source: Option<&SourceStatus>) {
+    /// The address that each group was last reported with.
+    static ADDRESSES: Mutex<BTreeMap<GroupKey, String>> = Mutex::new(BTreeMap::new());
+    let (of_group, address) = (labels(group, &[]), source.map(|source| &source.address));
+    let is_followed = source.is_some_and(|source| source.state == SourceState::Following);
+    let lag = source.and_then(|source| source.seconds_behind_source);
+    metrics::gauge!(STANDBY, &of_group).set(f64::from(is_standby));
+    metrics::gauge!(SOURCE_FOLLOWED, &of_group).set(if is_standby { f64::from(is_followed) } else { f64::NAN });
+    metrics::gauge!(SOURCE_LAG, &of_group).set(lag.map_or(-1.0, |seconds| seconds as f64));
+    let mut addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(earlier) = addresses.remove(group).filter(|earlier| Some(earlier) != address) {
+        metrics::gauge!(SOURCE_INFO, &labels(group, &[("address", &earlier)])).set(0.0);
+    }
+    if let Some(address) = address {
+        metrics::gauge!(SOURCE_INFO, &labels(group, &[("address", address)])).set(1.0);
+        addresses.insert(group.clone(), address.clone());
     }
 }
 

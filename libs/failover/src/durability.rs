@@ -197,6 +197,9 @@ pub fn is_acknowledging(group: &Group, site: &SiteName) -> bool {
 
 /// Whether commits would wait if this site did not acknowledge.
 pub fn lacks_ackers_without(group: &Group, site: &SiteName) -> bool {
+    if crate::standby::is_standby(group) {
+        return false;
+    }
     let others = group
         .spec
         .sites

@@ -28,6 +28,7 @@ pub mod planned;
 pub mod repair;
 pub mod replica;
 pub mod restore;
+pub mod standby;
 pub mod status;
 mod step;
 pub mod view;

@@ -11,13 +11,17 @@ use crate::options::ReplicationTls;
 use crate::rows::{ResultSets, RowParseError, column};
 use crate::statement::quoted;
 
-/// Parses the TLS settings from `SHOW REPLICA STATUS`. With several channels, returns the strictest.
+/// Parses the TLS settings from `SHOW REPLICA STATUS`. With several channels, returns the strictest. The channel to a
+/// standby's outside source, which does not retry, does not count: its settings suit no site.
 pub(crate) fn read(answer: &ResultSets) -> Result<Option<ChannelTls>, RowParseError> {
     let mut strictest: Option<ChannelTls> = None;
     for row in answer.first().ok_or("no result set for SHOW REPLICA STATUS")? {
         let setting = |name: &str| {
             column::<Option<String>>(row, name).map(|text| text.filter(|text| !text.is_empty() && text != "No"))
         };
+        if column::<Option<u64>>(row, "Source_Retry_Count")? == Some(1) {
+            continue;
+        }
         let authority = setting("Source_SSL_CA_File")?.or(setting("Source_SSL_CA_Path")?);
         // The server treats a CA without `SOURCE_SSL_VERIFY_SERVER_CERT` as `verify-ca`.
         let mode = match (

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{Database, DatabaseError, HostResponse, SecretAge, ServerAddress};
+use bloodraven_ports::{
+    Database, DatabaseError, GroupAccess, HostResponse, SecretAge, ServerAddress, SourceError, SourceRead,
+};
+use bloodraven_types::latest::{SourceObservation, SourceSpec};
 use bloodraven_types::tls::ChannelTls;
 
 use crate::connector::{ConnectError, Connector};
@@ -11,6 +14,7 @@ use crate::host_check;
 use crate::login::{self, LoginAttempt};
 use crate::options::MysqlOptions;
 use crate::session::MysqlSession;
+use crate::source::SourceSessions;
 
 /// The configuration section that holds the TLS settings for these connections.
 const TLS_CONFIG_SECTION: Option<&str> = Some("mysql.tls");
@@ -19,6 +23,7 @@ const TLS_CONFIG_SECTION: Option<&str> = Some("mysql.tls");
 #[derive(Clone, Debug)]
 pub struct MysqlDatabase {
     options: Arc<MysqlOptions>,
+    sources: SourceSessions,
 }
 
 impl MysqlDatabase {
@@ -26,6 +31,7 @@ impl MysqlDatabase {
     pub fn new(options: MysqlOptions) -> Self {
         Self {
             options: Arc::new(options),
+            sources: SourceSessions::default(),
         }
     }
 }
@@ -64,6 +70,15 @@ impl Database for MysqlDatabase {
             Ok(host) => host_check::check(host.as_str(), [address.port, other_port], limit).await,
             Err(_) => HostResponse::Unknown,
         }
+    }
+
+    async fn read_source(
+        &self,
+        group: &GroupAccess,
+        source: &SourceSpec,
+        read: SourceRead,
+    ) -> Result<SourceObservation, SourceError> {
+        self.sources.read(&self.options, group, source, read).await
     }
 
     fn configured_tls(&self) -> ChannelTls {

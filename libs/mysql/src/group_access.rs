@@ -100,13 +100,23 @@ impl Connector {
 
 /// Whether the server rejected the login, or its certificate was rejected.
 fn may_be_caused_by_credentials(error: &ConnectError) -> bool {
+    matches!(
+        error,
+        ConnectError::Client {
+            source: Error::Server(_),
+            ..
+        }
+    ) || is_certificate_rejected(error)
+}
+
+pub(crate) fn is_certificate_rejected(error: &ConnectError) -> bool {
     let ConnectError::Client { source, .. } = error else {
         return false;
     };
     match source {
-        Error::Server(_) | Error::Io(IoError::Tls(_)) => true,
+        Error::Io(IoError::Tls(_)) => true,
         Error::Io(IoError::Io(cause)) => cause.kind() == ErrorKind::InvalidData,
-        Error::Driver(_) | Error::Other(_) | Error::Url(_) => false,
+        Error::Server(_) | Error::Driver(_) | Error::Other(_) | Error::Url(_) => false,
     }
 }
 

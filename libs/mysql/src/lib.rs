@@ -62,6 +62,7 @@ mod rows;
 mod semi_sync;
 mod session;
 mod settle;
+mod source;
 mod statement;
 mod version;
 mod worker;

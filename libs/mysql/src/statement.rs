@@ -110,7 +110,7 @@ impl Statement {
         }
     }
 
-    /// Builds `CHANGE REPLICATION SOURCE TO`; no other code does. Omitted options keep their current values.
+    /// Builds `CHANGE REPLICATION SOURCE TO` for a source within the group. Omitted options keep their current values.
     pub(crate) fn change_source(change: SourceChange<'_>) -> Self {
         const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
         match change {
@@ -153,7 +153,7 @@ impl Statement {
     }
 
     /// Builds a statement that contains the replication password, which is redacted in messages and logs.
-    fn with_password(effect: Effect, options: &MysqlOptions, text: impl Fn(&str) -> String) -> Self {
+    pub(crate) fn with_password(effect: Effect, options: &MysqlOptions, text: impl Fn(&str) -> String) -> Self {
         Self {
             text: text(&quoted(options.replication_password.current().expose_secret())),
             shown: text("<redacted>"),

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
+use bloodraven_types::latest::{SourceObservation, SourceSpec};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
@@ -21,14 +22,27 @@ use bloodraven_types::{ServerUuid, Timestamp};
 
 use crate::proxy::RegisteredProxy;
 
+use crate::GroupAccess;
+
 pub use address::{ReplicationSource, ServerAddress};
-pub use error::DatabaseError;
+pub use error::{DatabaseError, SourceError};
 pub use role_lock::{Authority, Locked, RoleKey, RoleLock};
 pub use role_statements::RoleStatements;
 pub use values::{
     ApplicationSession, FenceReadBack, HostResponse, KillResult, KillScope, LockWait, OutsideDonor, RoleLockAcquired,
     SessionSnapshot,
 };
+
+/// How much of a standby's source to read. A read-only source is always read in a new session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceRead {
+    /// Only the variables and the GTID sets.
+    State,
+    /// Also the tables, accounts and scheduled events.
+    Details,
+    /// The same in a new session, because the address may lead to another server than a few seconds ago.
+    DetailsAnew,
+}
 
 /// Opens sessions to servers.
 pub trait Database: Clone + Send + Sync + 'static {
@@ -50,6 +64,14 @@ pub trait Database: Clone + Send + Sync + 'static {
         other_port: u16,
         limit: Duration,
     ) -> impl Future<Output = HostResponse> + Send;
+
+    /// Reads the outside source of a standby group, with the account of its Secret.
+    fn read_source(
+        &self,
+        group: &GroupAccess,
+        source: &SourceSpec,
+        read: SourceRead,
+    ) -> impl Future<Output = Result<SourceObservation, SourceError>> + Send;
 
     /// The configured TLS settings for a server that has no replication source yet (X-TLS-01).
     fn configured_tls(&self) -> ChannelTls {

@@ -41,7 +41,7 @@ pub use credentials::{CredentialsError, GroupAccess, GroupSecret, GroupSecrets, 
 pub use database::{
     ApplicationSession, Authority, Database, DatabaseError, DatabaseSession, FenceReadBack, HostResponse, KillResult,
     KillScope, LockWait, Locked, OutsideDonor, ReplicationSource, RoleKey, RoleLock, RoleLockAcquired, RoleStatements,
-    ServerAddress, SessionSnapshot,
+    ServerAddress, SessionSnapshot, SourceError, SourceRead,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, LeaseStore, SidecarError, Sidecars};

@@ -154,7 +154,7 @@ fn bench(workspace: &Workspace, options: &Bench) -> anyhow::Result<()> {
 /// Installs the servers and builds the binaries in parallel, then executes devtools to run the demo.
 fn demo(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
     let mut parts = vec![Part::Nats, Part::Mysql, Part::Kube];
-    if !options.without_cache {
+    if !options.without_cache && !options.migrate {
         parts.push(Part::Valkey);
     }
     let needed = Prerequisites {

@@ -102,6 +102,7 @@ fn header(seen: &GroupSnapshot, verdict: &Verdict, now: Timestamp) -> Vec<(&'sta
         ("Active site", or_placeholder(group.status.active_site.as_ref())),
         ("Last failover", or_placeholder(last)),
     ];
+    rows.extend(crate::standby::describe_source(group).map(|source| ("Source", source)));
     rows.extend(dns(group).map(|record| ("DNS", record)));
     rows.extend(key_rows(group));
     if seen.liveness.absent_controllers.is_none() {

@@ -2,6 +2,7 @@
 
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::automation_hold;
+use bloodraven_failover::standby;
 use bloodraven_prerequisites::expires_soon;
 use bloodraven_types::enums::{ConvergenceReason, Outcome, Phase, RecoveryState, WaitReason};
 use bloodraven_types::group::SiteStatus;
@@ -15,6 +16,7 @@ use crate::ending::RunResult;
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";
 const REPLICA_LAGS: &str = "k8s/runbook.md#mysqlreplicalags";
 const FAILOVER_NOT_READY: &str = "k8s/runbook.md#mysqlfailovernotready";
+const SOURCE_NOT_FOLLOWED: &str = "k8s/runbook.md#mysqlsourcenotfollowed";
 const SITE_UNFIT: &str = "k8s/runbook.md#mysqlsiteunfit";
 /// The replication lag above which the alert fires.
 const LAG_ALERT_SECONDS: u64 = 300;
@@ -69,6 +71,7 @@ pub(super) fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&
             Section::GroupWithoutWriter.link(),
         ),
         (!seen.has_controllers || lacks_controller, Section::WithoutLeader.link()),
+        (standby::summary::source_problem(group).is_some(), SOURCE_NOT_FOLLOWED),
         (!seen.can_fail_over, FAILOVER_NOT_READY),
         (is_under_way, Section::FailoverStuck.link()),
         (is_any(RecoveryState::RecoveryBlocked), Section::SiteHasParted.link()),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::fitness;
+use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_failover::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
 use bloodraven_failover::view::primary;
@@ -49,7 +50,10 @@ pub(crate) fn describe_absent(controllers: &[&str]) -> Option<String> {
 
 /// Describes the end of the primary's write lease, unless the status is newer or a failover accounts for it.
 pub(crate) fn describe_ended_lease(group: &Group, liveness: &Liveness, now: Timestamp) -> Option<String> {
-    let lease = liveness.ended_lease.as_ref().filter(|_| !is_failing_over(group))?;
+    let lease = liveness
+        .ended_lease
+        .as_ref()
+        .filter(|_| !is_failing_over(group) && !standby::is_standby(group))?;
     // A primary that cannot reach the API server keeps accepting writes while its peers promise not to take over.
     let is_outdated = fitness::status_of(group, &lease.holder).is_some_and(|site| site.last_seen > Some(lease.time));
     (primary::published(group) == Some(&lease.holder) && !is_outdated).then(|| {

@@ -66,6 +66,9 @@ pub(crate) struct Doctor {
     pub(crate) access: Access,
     #[command(flatten)]
     pub(crate) accounts: Accounts,
+    /// Connect to a standby's source at this address, if this machine does not reach it at the one in the spec.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) source_address: Option<String>,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,

@@ -8,6 +8,7 @@ mod script;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
 use bloodraven_types::SiteName;
@@ -50,6 +51,11 @@ pub(crate) async fn run(server: &Server, options: &Sql) -> anyhow::Result<u8> {
         Ok(statements) => statements,
         Err(error) => return Ok(report_error(exit::USAGE, &format!("nothing was applied: {error:#}"))),
     };
+    // The chart's hook must not fail the installation of a standby.
+    if standby::is_standby(&group) {
+        eprintln!("warning: nothing was applied, because the group is a standby and gets its changes from its source");
+        return Ok(exit::SUCCESS);
+    }
     let Some(login) = passwords::administrator_credentials(server, &group, &options.access).await? else {
         return Ok(report_error(exit::USAGE, "pass --user or --secret"));
     };

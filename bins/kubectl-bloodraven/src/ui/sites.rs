@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::standby;
 use bloodraven_failover::status::availability::is_caught_up;
 use bloodraven_failover::view::primary;
 use bloodraven_types::enums::{ConvergenceState, RecoveryState};
@@ -100,6 +101,7 @@ pub(super) fn state(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Ba
         }
         (SiteState::Writable, _) if is_primary => Level::Healthy.badge("Primary"),
         (SiteState::Writable, _) => Level::Changing.badge("Last seen writable"),
+        (SiteState::ReadOnly, _) if standby::is_head(group, &spec.name) => Level::Healthy.badge("Head"),
         (SiteState::ReadOnly, _) => Level::Neutral.badge(if status.replicating { "Replica" } else { "Read-only" }),
     }
 }

@@ -103,6 +103,7 @@ pub(super) fn group(seen: &GroupSnapshot, related: &RelatedView, now: Timestamp)
         "health": verdict.health,
         "failover": verdict.failover,
         "primary": primary::published(group),
+        "source": crate::standby::describe_source(group),
         "durability": group.spec.durability,
         "dns": group.spec.dns.as_ref().map(|dns| &dns.hostname),
         "schedule": crate::schedule::describe(group),

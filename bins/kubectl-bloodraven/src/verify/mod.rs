@@ -75,6 +75,7 @@ pub(crate) async fn run(server: &Server, options: &Verify) -> anyhow::Result<u8>
     let mut comparison = Comparison {
         options,
         primary: Primary {
+            is_head: bloodraven_failover::standby::is_standby(&group),
             reader,
             locker,
             load: options.load,
@@ -178,7 +179,7 @@ impl Comparison<'_> {
                 self.options.max_lag_wait,
             )
             .await;
-            self.primary.reader.check_is_primary().await?;
+            self.primary.reader.check_is_primary(self.primary.is_head).await?;
             match found {
                 Ok(mut found) => {
                     found.retain(|object, _| self.is_selected(object));
@@ -252,7 +253,7 @@ impl Comparison<'_> {
 
     /// Waiting for the replicas also slows the comparison down when they are busy.
     async fn drop_lagging_replicas(&mut self, table: &Object) -> anyhow::Result<()> {
-        self.primary.reader.check_is_primary().await?;
+        self.primary.reader.check_is_primary(self.primary.is_head).await?;
         for mut replica in std::mem::take(&mut self.replicas) {
             let mut outcome = self.primary.wait_for(&mut replica).await;
             // The connection may have been closed while it was idle.

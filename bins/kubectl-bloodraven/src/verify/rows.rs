@@ -31,6 +31,8 @@ pub(super) struct Checksum {
 pub(super) struct Primary {
     pub(super) reader: Session,
     pub(super) locker: Session,
+    /// Whether the server is the head of a standby.
+    pub(super) is_head: bool,
     /// The percentage of the time in which queries run.
     pub(super) load: u32,
     pub(super) max_lag_wait: Duration,
@@ -97,7 +99,7 @@ impl Primary {
 
     /// Fails if the lock may have ended early.
     async fn unlock(&mut self) -> anyhow::Result<()> {
-        self.locker.check_is_primary().await?;
+        self.locker.check_is_primary(self.is_head).await?;
         self.locker.release().await;
         Ok(())
     }

@@ -129,8 +129,17 @@ impl Session {
     }
 
     /// After a failover, another site can be ahead of this one, and a difference proves nothing.
-    pub(super) async fn check_is_primary(&mut self) -> anyhow::Result<()> {
-        if first(
+    pub(super) async fn check_is_primary(&mut self, is_head: bool) -> anyhow::Result<()> {
+        // No site gets ahead of a standby's head until that is repointed to one of them.
+        if is_head {
+            let channel = self.query("SHOW REPLICA STATUS").await?;
+            let is_repointed = !channel.is_empty() && first(&channel, "source_retry_count") != "1";
+            ensure!(
+                !is_repointed,
+                "site {} is no longer the head; repeat the command",
+                self.site
+            );
+        } else if first(
             &self.query("SELECT @@GLOBAL.read_only AS is_fenced").await?,
             "is_fenced",
         ) != "0"

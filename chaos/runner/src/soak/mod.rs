@@ -14,6 +14,7 @@ mod plan;
 mod random;
 mod reader;
 mod report;
+mod standby;
 mod status;
 mod step;
 mod survey;
@@ -30,6 +31,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use plan::Plan;
 use report::Report;
+use standby::Moves;
 use testbed::{Product, Testbed};
 
 /// A group may miss its time limits for starting on a busy machine.
@@ -38,13 +40,20 @@ const START_ATTEMPTS: usize = 3;
 const MAX_HISTORY: u64 = 20_000;
 /// In episodes. Each episode with an archiver has a group of its own.
 const ARCHIVE_INTERVAL: u32 = 3;
+/// In episodes. These move the primary between two groups.
+const STANDBY_INTERVAL: u32 = 7;
 
 /// Runs the soak test; an error if an oracle was violated.
 pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
     let seed = options.seed;
     if let Some(count) = options.list {
         for number in 1..=count {
-            println!("seed {seed}, episode {number}\n{}", Plan::generate(seed, number));
+            let steps = if number.is_multiple_of(STANDBY_INTERVAL) {
+                Moves::generate(seed, number).to_string()
+            } else {
+                Plan::generate(seed, number).to_string()
+            };
+            println!("seed {seed}, episode {number}\n{steps}");
         }
         return Ok(());
     }
@@ -89,6 +98,14 @@ async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) ->
     let timed = (1..).take_while(|_| options.episode.is_empty() && Instant::now() < deadline);
     let mut reusable = None;
     for number in options.episode.iter().copied().chain(timed) {
+        if number.is_multiple_of(STANDBY_INTERVAL) {
+            let moves = Moves::generate(options.seed, number);
+            println!("\n== seed {}, episode {number} ==\n{moves}", options.seed);
+            reusable = None;
+            let outcome = Box::pin(moves.run(product, &report.episode_dir(number))).await;
+            report.record(number, &moves, &outcome)?;
+            continue;
+        }
         let plan = Plan::generate(options.seed, number);
         println!("\n== seed {}, episode {number} ==\n{plan}", options.seed);
         // An earlier release may have no archiver.

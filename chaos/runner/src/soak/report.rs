@@ -54,24 +54,35 @@ impl Report {
         outcome: &Outcome,
         bed: &Testbed,
     ) -> anyhow::Result<()> {
+        let Some(text) = self.record(episode, plan, outcome)? else {
+            return Ok(());
+        };
+        let dir = self.episode_dir(episode);
+        let kept = keep_files(&dir, &text, outcome, bed).await;
+        kept.with_context(|| format!("writing to {}", dir.display()))
+    }
+
+    /// Adds an episode to the summary. Prints and returns its description, unless it has passed without remarks.
+    pub(super) fn record(
+        &mut self,
+        episode: u32,
+        steps: &impl ToString,
+        outcome: &Outcome,
+    ) -> anyhow::Result<Option<String>> {
         let entry = Entry {
             episode,
-            steps: plan.to_string().lines().map(|line| line.trim().to_owned()).collect(),
+            steps: steps.to_string().lines().map(|line| line.trim().to_owned()).collect(),
             seconds: outcome.started.elapsed().as_secs(),
             violations: outcome.violations.clone(),
             error: outcome.error.clone(),
             repair_failed: outcome.repair_failed,
         };
-        if let Some(text) = self.describe(&entry) {
-            println!("{text}");
-            let dir = self.episode_dir(episode);
-            let kept = keep_files(&dir, &text, outcome, bed).await;
-            kept.with_context(|| format!("writing to {}", dir.display()))?;
-        }
+        let text = self.describe(&entry).inspect(|text| println!("{text}"));
         self.episodes.push(entry);
         let path = self.dir.join("summary.json");
         fs::write(&path, serde_json::to_string_pretty(self)? + "\n")
-            .with_context(|| format!("writing {}", path.display()))
+            .with_context(|| format!("writing {}", path.display()))?;
+        Ok(text)
     }
 
     /// Prints the summary. An error if an oracle was violated, or if too few episodes could be evaluated.
@@ -116,7 +127,7 @@ impl Report {
         Some(lines.join("\n  "))
     }
 
-    fn episode_dir(&self, episode: u32) -> PathBuf {
+    pub(super) fn episode_dir(&self, episode: u32) -> PathBuf {
         self.dir.join(format!("episode-{episode}"))
     }
 }

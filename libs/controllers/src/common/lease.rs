@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::lease::{MAKE_WRITABLE_WINDOW, change};
+use bloodraven_failover::standby;
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, LeaseStore, Ports, ServerAddress, Sidecars,
 };
@@ -214,7 +215,9 @@ pub(crate) async fn check_lease_readiness<P: Ports, K: Sidecars>(
         Err(error) => Some(format!("target \"{target}\": {error}")),
         Ok(status) => status
             .problems
-            .first()
+            .iter()
+            // A cutover ends that.
+            .find(|problem| *problem != standby::SIDECAR_PROBLEM || !standby::is_standby(group))
             .map(|problem| format!("the sidecar of target \"{target}\" is not ready: {problem}")),
     }
 }

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_ports::{Database, DatabaseError, DatabaseSession, HostResponse, ServerAddress};
-use bloodraven_types::latest::Group;
+use bloodraven_failover::standby::{self, Finding, SourceView};
+use bloodraven_ports::{
+    Database, DatabaseError, DatabaseSession, HostResponse, ServerAddress, SourceError, SourceRead,
+};
+use bloodraven_types::latest::{Group, SourceState};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{GroupKey, SiteName};
 
@@ -138,6 +141,21 @@ impl<D: Database> SessionPool<D> {
     /// See [`Database::check_host`].
     pub(crate) async fn check_host(&self, address: &ServerAddress, other_port: u16, limit: Duration) -> HostResponse {
         self.database.check_host(address, other_port, limit).await
+    }
+
+    /// Reads the outside source of a standby.
+    pub(crate) async fn read_source(&self, group: &Group, read: SourceRead) -> Result<SourceView, Finding> {
+        let removed = || Finding::new(SourceState::SourceRemoved, "spec.source was removed");
+        let source = standby::source_spec(group).ok_or_else(removed)?;
+        let read = self.database.read_source(&group.into(), source, read).await;
+        SourceView::try_from(read.map_err(|error| {
+            let state = match error {
+                SourceError::Unreachable(_) => SourceState::Unreachable,
+                SourceError::LoginRejected(_) => SourceState::LoginRejected,
+                SourceError::Unsuitable(_) => SourceState::Unsuitable,
+            };
+            Finding::new(state, error.to_string())
+        })?)
     }
 
     /// The TLS settings for a server that has no replication channel yet.

@@ -1,5 +1,5 @@
-//! The only procedure that makes a server writable (X-AUTH-02). Planned promotion, emergency promotion, rollback and
-//! re-assert differ in their gate, a pure function of the evidence, and in how the former writer lost its lease.
+//! The only procedure that makes a server writable (X-AUTH-02). Planned promotion, emergency promotion, rollback,
+//! re-assert and cutover differ in their gate, a pure function of the evidence, and in how the former writer lost its lease.
 //!
 //! ```text
 //! role lock ─► claim, probes, lease and guard, in parallel ─► claim again ─► gate ─► guard ─► grant the lease
@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::judge::ProbeResults;
-use bloodraven_failover::durability;
 use bloodraven_failover::health::detection::ProbeOutcome;
+use bloodraven_failover::{durability, standby};
 use bloodraven_ports::{
     ApplicationSession, Clock, DatabaseError, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress,
     ServerObservation,
@@ -85,7 +85,7 @@ pub(crate) struct Writable<T> {
 pub(crate) enum NotWritable<E, R> {
     Claim(E),
     Gate(R),
-    /// The guard cannot run, so nothing would fence the server if its sidecar failed.
+    /// The group is a standby, or the guard cannot run, so that nothing would fence the server if its sidecar failed.
     Guard(String),
     Lease(GrantError),
     Server(DatabaseError),
@@ -138,6 +138,9 @@ impl MakeWritable<'_> {
             *group = read_claim().await.map_err(NotWritable::Claim)?;
         }
         let (group, claimed_at) = (&*group, ctx.clock.monotonic());
+        if standby::is_standby(group) {
+            return Err(NotWritable::Guard(standby::describe_refusal(group)));
+        }
         let mut passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;
         progress.has_passed_gate = true;
         if group

@@ -16,6 +16,7 @@ pub(crate) async fn apply(server: &mut Locked<impl DatabaseSession>, changes: &[
             Change::SetSource(source, expendable) => {
                 server.change_source_discarding(&address(source), expendable).await
             }
+            Change::FollowSource(source, expendable) => server.follow_source(source, expendable).await,
             Change::SetDelay(seconds) => server.set_source_delay(*seconds).await,
             Change::SetTls(tls) => server.set_channel_tls(tls).await,
             Change::Detach => server.detach_and_observe().await.map(drop),

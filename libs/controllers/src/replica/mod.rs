@@ -7,8 +7,9 @@ mod pass;
 mod reads;
 
 use bloodraven_failover::replica::{
-    self, Acknowledger, Commits, Convergence, ConvergenceResult, Desired, FencedSource, Mandate,
+    self, Acknowledger, Commits, Convergence, ConvergenceResult, Desired, FencedSource, Follow, Mandate,
 };
+use bloodraven_failover::standby::record::Followed;
 use bloodraven_ports::{GroupStore, Ports};
 use bloodraven_types::enums::ConvergenceReason;
 use bloodraven_types::latest::Group;
@@ -51,6 +52,21 @@ pub async fn converge<P: Ports>(
         }
         Err(PassError::Busy) => None,
     }
+}
+
+/// Checks the head of a standby, and connects it to the outside source if that is necessary and safe.
+pub(crate) async fn follow_source<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    head: &SiteSpec,
+) -> Result<Followed, PassError> {
+    let desired = Desired {
+        group,
+        site: head,
+        source: head,
+        mandate: Mandate::Head,
+    };
+    Pass::new(ctx, &desired).run(Follow::default()).await
 }
 
 /// Repoints replicas to the primary that this run has just promoted. Failures are left to the topology manager.

@@ -232,6 +232,7 @@ fn log(desired: &Desired<'_>, notice: &Notice) {
         Notice::MovingSpare(run) => {
             tracing::info!(%group, %run, %site, target = %source, "attaching an acknowledger to the target before the fence");
         }
+        Notice::FollowingSource(address) => tracing::info!(%group, %site, address, "connecting the head to the source"),
         Notice::Acknowledging => tracing::info!(%group, %site, "enabled semi-sync acknowledgements on the replica"),
         Notice::CommitsWait(wait_count) => {
             tracing::info!(%group, %site, wait_count, "enabled semi-sync on the primary; commits now wait for acknowledgements");

@@ -6,9 +6,10 @@ use bloodraven_failover::checks::channel_tls;
 use bloodraven_failover::durability;
 use bloodraven_failover::replica::comparison::{Comparison, Verdict};
 use bloodraven_failover::replica::{ConvergenceResult, Read, SourceState};
+use bloodraven_failover::standby;
 use bloodraven_failover::view::ServerView;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Authority, Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
+use bloodraven_ports::{Authority, Clock, DatabaseError, DatabaseSession, Ports, ServerObservation, SourceRead};
 use bloodraven_types::SiteName;
 use futures::future::join_all;
 
@@ -99,6 +100,15 @@ impl<P: Ports> Pass<'_, P> {
                 }
                 self.evidence.has_source_applied = Some(waited.unwrap_or_default());
             }
+            Read::Outside { anew } => {
+                let read = if anew {
+                    SourceRead::DetailsAnew
+                } else {
+                    SourceRead::Details
+                };
+                self.evidence.outside = Some(ctx.sessions.read_source(group, read).await.map(Box::new));
+            }
+            Read::HasTables => self.evidence.has_tables = Some(self.session().await?.has_tables().await?),
             Read::Witnesses => {
                 let answers =
                     probe::probe_sites_within(ctx, self.evidence.group(desired), &[], WITNESS_PROBE_TIMEOUT).await;
@@ -163,7 +173,29 @@ impl<P: Ports> Pass<'_, P> {
                 executed = executed.union(&commits);
             }
         }
-        let result = match comparison.judge(self.evidence.group(desired), server, &executed, harmless) {
+        let group = self.evidence.group(desired);
+        let mut verdict = comparison.judge(group, server, &executed, harmless);
+        // The head sends a transaction before it shows it as executed, and a new head may need a moment to catch up.
+        if let Verdict::Diverged(ConvergenceResult {
+            divergent: Some(ahead), ..
+        }) = &verdict
+            && standby::is_standby(group)
+        {
+            source.wait_for_executed(&ahead.to_string(), CATCH_UP_TIMEOUT).await?;
+            (_, executed) = source.read_gtid_executed().await?;
+            verdict = comparison.judge(group, server, &executed, harmless);
+        }
+        let result = match verdict {
+            Verdict::Diverged(result) if standby::is_standby(group) => {
+                let outside = ctx.sessions.read_source(group, SourceRead::State).await.ok();
+                Some(Comparison::reconsider(
+                    group,
+                    desired.name(),
+                    result,
+                    &executed,
+                    outside.as_ref(),
+                ))
+            }
             Verdict::Diverged(result) => Some(result),
             Verdict::Repoint(kept) => comparison.find_purged_gap(&kept, &source.read_gtid_purged().await?),
             Verdict::Behind => {

@@ -6,6 +6,7 @@ use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::restore::{self, deferred, record};
+use bloodraven_failover::standby;
 use bloodraven_failover::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
@@ -40,12 +41,19 @@ struct Installation<'a, A, B> {
 pub async fn install<A: Attempt>(attempt: &A, backup: &impl Backup<A>) -> Result<()> {
     let marker = format!("{}:1", attempt.marker()).parse::<GtidSet>();
     let marker = marker.map_err(|error| RestoreError::other(error.to_string()))?;
+    let group = attempt.read_group().await?;
+    // A standby's history is its source's, which would lack the marker. Without one, every site is cloned before the release.
+    let marker = if standby::is_standby(&group) {
+        GtidSet::new()
+    } else {
+        marker
+    };
     let installation = Installation {
         attempt,
         backup,
         marker,
     };
-    if !record::is_complete(&attempt.read_group().await?, attempt.marker())
+    if !record::is_complete(&group, attempt.marker())
         && let Err(error) = Box::pin(installation.replace_data()).await
     {
         claim::release_if_unchanged(attempt).await?;
@@ -169,6 +177,11 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
             .chain(&paused)
             .map(|site| (site.seen.server_uuid, &site.seen.executed));
         let reserved = restore::assigned_gtids(&group, executed).subtract(self.backup.transactions());
+        let reserved = if self.marker.is_empty() {
+            GtidSet::new()
+        } else {
+            reserved
+        };
         backup
             .adopt(donor, preflight::read_accounts(backup, &group, &mut sites).await?)
             .await?;
@@ -325,7 +338,12 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
 
     async fn wait_for_writer(&self) -> Result<()> {
         let attempt = self.attempt;
-        attempt.begin_step("Opening", "waiting for the primary to accept writes");
+        let goal = if self.marker.is_empty() {
+            "waiting for the head"
+        } else {
+            "waiting for the primary to accept writes"
+        };
+        attempt.begin_step("Opening", goal);
         let can_commit = |group: &Group| {
             let is_protected = group
                 .status
@@ -333,7 +351,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
                 .as_ref()
                 .is_some_and(|status| status.in_force.is_some());
             record::is_complete(group, self.attempt.marker())
-                && (is_protected || durability::wait_count(&group.spec).is_none())
+                && (is_protected || durability::wait_count(&group.spec).is_none() || standby::is_standby(group))
                 && primary::observed(group).is_some_and(|primary| {
                     fitness::status_of(group, primary).is_some_and(|site| self.has_marker(site))
                         && !durability::lacks_ackers_without(group, primary)

@@ -17,6 +17,7 @@ use super::observe::{readiness, sidecars};
 use super::repair::maintenance::Maintenance;
 use super::repair::reader_locks;
 use super::repair::repairer::Repairer;
+use super::repair::standby::Standby;
 use super::report::Reporter;
 use super::routine::{ProbeSignal, ServerChanges};
 use super::site::{Site, UPDATE_QUEUE_CAPACITY};
@@ -102,6 +103,8 @@ pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
         cancel.clone(),
     );
     tasks.push((format!("sidecars {key}"), asked.boxed()));
+    let standby = Standby::new(ctx.clone(), context.sidecars.clone(), context.owner.clone());
+    tasks.push((format!("standby {key}"), standby.run(watch(), cancel.clone()).boxed()));
     let repairer = Repairer {
         ctx: ctx.clone(),
         sidecars: context.sidecars.clone(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, SourceStatus};
 use bloodraven_types::{GroupKey, SiteName, SiteRole, SiteState};
 
 /// An observation or an action.
@@ -65,6 +65,8 @@ pub enum Report<'a> {
     Archiving(Option<bool>),
     /// A clone was started to replace a site's data.
     CloneStarted(&'a SiteName),
+    /// Whether the group is a standby, and its relation to its source.
+    Standby(bool, Option<&'a SourceStatus>),
 }
 
 /// Receives the reports of all groups.
@@ -81,6 +83,7 @@ impl Drop for GaugeReset {
     fn drop(&mut self) {
         let tell = |report: Report<'_>| (self.report)(&self.group.key, report);
         tell(Report::Held(false));
+        tell(Report::Standby(false, None));
         tell(Report::Archiving(None));
         tell(Report::FailoverReady(None));
         tell(Report::InFlight("planned", false));

@@ -32,6 +32,7 @@ use bloodraven_types::{RunId, SiteName, Timestamp, annotation};
 
 use self::record::{end_run, illegal_input};
 use crate::restore;
+use crate::standby;
 use crate::status::outage;
 use crate::status::run_history::{emergency_summary, with_history};
 use crate::status::summary::with_summary;
@@ -79,11 +80,13 @@ fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, I
         if let Input::PrimaryLost { run_id, lost } = input {
             // A repeated report of a loss that was already handled must not start another run.
             let is_over = has_ended(group, run_id);
-            return Ok(if is_over || restore::is_replacing_data(group) {
-                Verdict::nothing()
-            } else {
-                starting::handle_first_loss(group, run_id, &lost, now)
-            });
+            return Ok(
+                if is_over || restore::is_replacing_data(group) || standby::is_standby(group) {
+                    Verdict::nothing()
+                } else {
+                    starting::handle_first_loss(group, run_id, &lost, now)
+                },
+            );
         }
         let phase = group.status.emergency.as_ref().map(|run| run.phase);
         let illegal = IllegalInput {
@@ -96,6 +99,16 @@ fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, I
             Err(illegal)
         };
     };
+    if standby::is_standby(group) {
+        let message = "the group has become a standby, which needs no primary";
+        return Ok(Verdict::Write(end_run(
+            group,
+            run.clone(),
+            EmergencyOutcome::Superseded,
+            message,
+            now,
+        )));
+    }
     if run.phase.needs_claim() && !has_claim(group, run) || restore::is_replacing_data(group) {
         let message = "another controller or run has taken the group's claim; no further commands are sent";
         let step = end_run(group, run.clone(), EmergencyOutcome::Superseded, message, now);

@@ -26,6 +26,7 @@ use super::{
 use crate::checks::gtids;
 use crate::repair::{reclone, tail};
 use crate::restore;
+use crate::standby;
 use crate::view::recorded;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
@@ -145,6 +146,11 @@ impl Tracker {
         let (Some((executed, received)), Some(site)) = (sets, self.sites.get_mut(name)) else {
             return;
         };
+        let is_head = standby::is_head(group, name);
+        if is_head && standby::is_being_seeded(group) {
+            // Nothing that is known about the earlier data applies to the seeded data.
+            *site = Site::default();
+        }
         let subject = Subject { group, site: name, now };
         let is_writable = observation.serves_writes();
         let restored = self
@@ -187,15 +193,16 @@ impl Tracker {
         let became_writable = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
         let was_marked = find_problem(&site.memory.problems, code::HISTORY_SHRANK)
             .is_some_and(|problem| !problem.unfit_for.is_empty());
-        let is_primary = is_writable && subject.is_recorded_primary();
+        let is_primary = (is_writable || is_head) && subject.is_recorded_primary();
         self.full_copies
             .record_probe(group, name, observation.server_uuid, is_primary);
         site.responds = true;
         let lacks_rows = is_primary
+            && is_writable
             && site
                 .memory
                 .was_chosen_without_rows(subject, reclone::count_transactions(&executed));
-        if is_primary {
+        if is_primary && is_writable {
             site.memory.record_promotion();
         }
         if became_writable {
@@ -208,7 +215,7 @@ impl Tracker {
             site.memory.record_ahead_of_primary(subject);
             site.lead = GtidsAheadOfPrimary::default();
         }
-        if is_writable {
+        if is_writable || is_head {
             self.history.record(monotonic, &executed);
             self.primary = Some(name.clone());
         }

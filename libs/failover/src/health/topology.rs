@@ -7,9 +7,19 @@ use bloodraven_types::latest::Group;
 use bloodraven_types::{GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
 
 use crate::fitness::{self, code};
+use crate::standby;
 
-/// Returns the only writable site if it is promotable. Returns `None` if a second site of any role is writable.
+/// Returns the only writable site if it is promotable. Returns `None` if a second site of any role is writable. For a standby,
+/// returns its head unless that is unreachable.
 pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
+    if standby::is_standby(group) {
+        let responds = |head: &&SiteName| {
+            sites
+                .iter()
+                .any(|site| site.name == head.as_str() && site.state != SiteState::Unreachable)
+        };
+        return standby::head(group).filter(responds).cloned();
+    }
     let mut writable = sites.iter().filter(|site| site.state == SiteState::Writable);
     let first = writable.next()?;
     if writable.next().is_some() {

@@ -76,7 +76,8 @@ pub(super) fn check_cooldown(group: &Group, now: Timestamp) -> Result<(), Refusa
         }
     };
     let until = last.time.after(group.spec.failover_cooldown.get());
-    if now < until && !is_primary_terminating(group) {
+    // Moving the head of a standby interrupts no writes.
+    if now < until && !is_primary_terminating(group) && !crate::standby::is_standby(group) {
         Err(Refusal::Cooldown { until })
     } else {
         Ok(())

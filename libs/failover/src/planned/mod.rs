@@ -10,6 +10,7 @@ mod deferral;
 mod ending;
 mod executing;
 pub mod follow_up;
+mod head_move;
 mod interruptions;
 pub mod legacy;
 pub mod marked;

@@ -23,6 +23,10 @@ pub fn preview(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) 
         ));
     }
     let held = request::hold_refusal(group).map(|(_, detail)| format!("{}: {detail}", Reason::ManualRecoveryPending));
+    if crate::standby::is_standby(group) && held.is_none() {
+        let (reason, detail) = super::head_move::check(group, request, now).err()?;
+        return blocks(format!("{reason}: {detail}"));
+    }
     if let Some(problem) = held.or_else(|| request::describe_unrecovered_source(group)) {
         return blocks(problem);
     }

@@ -18,6 +18,7 @@ use crate::fitness::status_of;
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::HoldSummary;
 use crate::repair::reclone;
+use crate::standby;
 use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
 use crate::view::primary;
@@ -91,6 +92,13 @@ fn evaluate_request(group: &Group, run_id: RunId, request: &PlannedFailoverReque
             return end_not_started(group, run_id, request, Reason::ManualRecoveryPending, &detail, now);
         }
         None => {}
+    }
+    if standby::is_standby(group) {
+        return match super::head_move::check(group, request, now) {
+            Ok(()) => Verdict::Write(super::head_move::step(group, run_id, request, now)),
+            Err((Reason::AlreadyActive, _)) => skip_request(request),
+            Err((reason, detail)) => end_not_started(group, run_id, request, reason, &detail, now),
+        };
     }
     if let Some(message) = describe_unrecovered_source(group) {
         return reject_request(target(), message);

@@ -31,6 +31,7 @@ use crate::health::detection::PrimaryState;
 use crate::health::without_writer::debounce_period;
 use crate::ownership::claim::{self, Claim};
 use crate::restore;
+use crate::standby;
 
 pub use reassert::{IdentifiedPrimary, PrimaryEvidence};
 pub use split::{KeepReason, Resolution};
@@ -85,6 +86,7 @@ pub fn choose_repair(group: &Group, seen: &ObservedState<'_>, now: Timestamp) ->
             RepairDecision::Nothing
         }
         PrimaryState::ForeignWritable(sites) => decide_foreign_fence(group, sites),
+        _ if standby::is_standby(group) => RepairDecision::Nothing,
         PrimaryState::SplitBrain(sites) if seen.duration >= group.spec.poll_interval.get() => {
             check_claim_available(group, seen.owner).map_or_else(
                 |claim| RepairDecision::Deferred { claim },
@@ -162,12 +164,13 @@ fn decide_foreign_fence(group: &Group, sites: &[SiteName]) -> RepairDecision {
     }
 }
 
-/// Whether the site must be fenced as soon as it is seen writable: its role never allows promotion, and no bootstrap or
+/// Whether the site must be fenced as soon as it is seen writable: its role or a standby group never allows that, and no bootstrap or
 /// restore is running there.
 pub fn must_be_fenced(group: &Group, site: &SiteName) -> bool {
     let never_promoted = match group.site(site).map(|site| site.role) {
         Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) => true,
-        Some(SiteRole::PrimaryCandidate) | None => false,
+        Some(SiteRole::PrimaryCandidate) => standby::is_standby(group),
+        None => false,
     };
     let is_being_provisioned = match claim::holder(group) {
         Claim::Other {

@@ -47,6 +47,7 @@ use crate::fitness::{self, code};
 use crate::lineage::tombstones;
 use crate::ownership::claim::{self, Claim};
 use crate::restore;
+use crate::standby;
 use crate::view::primary;
 
 /// The longest GTID set that the record includes, in bytes (report B07).
@@ -255,7 +256,7 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
     let active = primary::observed(group).filter(|active| *active != site);
     let active = active.ok_or_else(|| SurveyError::NoOtherPrimary(site.clone()))?;
     let (recipient, primary) = (answer(site)?, answer(active)?);
-    if !primary.serves_writes() {
+    if !primary.serves_writes() && !standby::is_standby(group) {
         return Err(SurveyError::PrimaryNotWritable(active.clone()));
     }
     if recipient.is_writable() {

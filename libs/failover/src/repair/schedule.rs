@@ -11,6 +11,7 @@ use bloodraven_types::observation::{EventStatus, ScheduledEvent};
 use bloodraven_types::schedule::EventSchedule;
 
 use crate::repair;
+use crate::standby;
 use crate::view::primary;
 
 /// The suffix of an event's entry in `disabled` until the topology manager has tried to enable it. It is stored in the
@@ -19,7 +20,7 @@ const PENDING_SUFFIX: &str = ": is about to be switched on";
 
 /// Returns the primary whose events should be reconciled now, or `None` while another run or component owns the sites.
 pub fn primary_to_reconcile<'a>(group: &'a Group, owner: &str) -> Option<&'a SiteName> {
-    let primary = primary::observed(group)?;
+    let primary = primary::observed(group).filter(|_| !standby::is_standby(group))?;
     repair::check_claim_available(group, owner).ok().map(|()| primary)
 }
 

@@ -1,7 +1,7 @@
 //! The statements that change a replica, and the sequences that several procedures share.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, SourceSpec};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{SiteName, SiteSpec};
 
@@ -43,6 +43,9 @@ pub enum Change {
     RepointReceiver(Endpoint),
     /// Sets the source while both threads are stopped. This deletes the relay log, which may hold only these transactions.
     SetSource(Endpoint, GtidSet),
+    /// Gives a stopped receiver this outside source, and starts both threads. Unless the applier runs, this deletes the relay
+    /// log, which may hold only these transactions.
+    FollowSource(Box<SourceSpec>, GtidSet),
     /// Stops the applier and sets `SOURCE_DELAY`.
     SetDelay(u64),
     /// Replaces the configured TLS settings of a channel that has never been started.

@@ -5,11 +5,13 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{HolderIdentity, ServerUuid, SiteSpec};
+use bloodraven_types::{HolderIdentity, ServerUuid, SiteName, SiteSpec};
 
 use super::result::ConvergenceResult;
+use crate::fitness;
 use crate::health::topology::missing_purged_transactions;
 use crate::lineage::{History, SiteData};
+use crate::standby::{self, SourceView};
 use crate::view::{ServerView, points_to};
 
 /// A replica that has been read, and whose primary has not.
@@ -62,6 +64,26 @@ impl<'a> Comparison<'a> {
     pub fn possible_commits(&self, server: ServerUuid, executed: &GtidSet) -> Option<GtidSet> {
         let ahead = self.transactions.subtract(executed);
         (!ahead.is_empty() && ahead.without(server.as_uuid()).is_empty()).then_some(ahead)
+    }
+
+    /// The result for a site of a standby that has transactions which its head lacks. That is no divergence if they come from
+    /// the outside source. While that does not respond, an earlier verdict stands.
+    pub fn reconsider(
+        group: &Group,
+        site: &SiteName,
+        diverged: ConvergenceResult,
+        head: &GtidSet,
+        outside: Option<&SourceView>,
+    ) -> ConvergenceResult {
+        let was_diverged = fitness::status_of(group, site).is_some_and(|status| status.divergent_gtid.is_some());
+        let is_ahead = |ahead| standby::is_merely_ahead(group, ahead, head, outside);
+        if diverged.divergent.as_ref().is_some_and(is_ahead) && (outside.is_some() || !was_diverged) {
+            return ConvergenceResult::pending(
+                ConvergenceReason::SourceMismatch,
+                "the site waits for the head to catch up with it",
+            );
+        }
+        diverged
     }
 
     /// Judges the replica by the primary's server and transactions. Those in `harmless` do not count as a divergence.

@@ -7,6 +7,7 @@ use bloodraven_types::{Phase, RunId, RunRef, SiteName, SiteSpec};
 use crate::durability::{self, AckDuty};
 use crate::fitness;
 use crate::ownership::claim::{self, Claim};
+use crate::standby;
 use crate::view::primary;
 
 /// Why a pass may change a site. It is confirmed under the site's role lock, and with every write of the status.
@@ -19,6 +20,8 @@ pub enum Mandate {
     /// The source is the primary, and the claim has the same holder as when the pass began. Under a tool's claim, only the
     /// changes that let hanging commits complete are made.
     SemiSync,
+    /// The site is the head of a standby, the claim is free, and `spec.source` is unchanged.
+    Head,
     /// This run is about to get the claim, and the source is its target.
     Spare(RunId),
 }
@@ -27,7 +30,7 @@ impl Mandate {
     /// Whether the holder of the role lock gets time to finish before it is killed. The promoter attaches replicas after its
     /// run has released the claim, and under `SemiSync` an interruption would prolong the write outage.
     pub const fn waits_for_lock_holder(&self) -> bool {
-        matches!(self, Self::Unclaimed | Self::SemiSync)
+        matches!(self, Self::Unclaimed | Self::SemiSync | Self::Head)
     }
 }
 
@@ -66,6 +69,11 @@ impl Desired<'_> {
                 holder == claim::holder(self.group)
                     && primary::observed(group) == source
                     && (holder == Claim::Free || !is_claimed_site(group, self.name()))
+            }
+            Mandate::Head => {
+                holder == Claim::Free
+                    && standby::is_head(group, self.name())
+                    && group.added_spec == self.group.added_spec
             }
             Mandate::Spare(id) => {
                 claim::live_run(group).is_some_and(|run| run.run_id == *id && run.phase == Phase::Admitting)

@@ -12,6 +12,7 @@ use bloodraven_types::{ServerUuid, SiteName};
 use super::desired::Desired;
 use super::result::ConvergenceResult;
 use crate::fitness::{self, code};
+use crate::standby::{Finding, SourceView};
 use crate::view::ServerView;
 
 /// The longest backoff between restarts of replication that stops with an error.
@@ -52,6 +53,11 @@ pub enum Read {
         transactions: GtidSet,
     },
     Witnesses,
+    Outside {
+        /// Whether a new session must show where the address leads now.
+        anew: bool,
+    },
+    HasTables,
     Peers {
         sites: Vec<SiteName>,
     },
@@ -108,6 +114,10 @@ pub struct Evidence {
     pub has_source_applied: Option<bool>,
     /// `gtid_executed` of every site that responds quickly.
     pub witnesses: Option<BTreeMap<SiteName, GtidSet>>,
+    /// The state of a standby's outside source.
+    pub outside: Option<Result<Box<SourceView>, Finding>>,
+    /// Whether the site has application tables.
+    pub has_tables: Option<bool>,
     /// The state of those of the sites that respond.
     pub peers: Option<Vec<ServerView>>,
 }

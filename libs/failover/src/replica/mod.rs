@@ -14,6 +14,7 @@
 //! | [`Mandate::Unclaimed`], [`Mandate::AfterPromotion`] | [`Convergence`] |
 //! | [`Mandate::AfterPromotion`], for the old primary of a planned failover | [`FencedSource`] |
 //! | [`Mandate::SemiSync`] | [`Acknowledger`], and [`Commits`] for the primary |
+//! | [`Mandate::Head`] | [`Follow`] |
 //! | [`Mandate::Spare`] | [`Spare`] |
 //!
 //! A rollback and a restore already hold the role lock, and take their statements from [`changes`].
@@ -34,5 +35,5 @@ pub use evidence::{Evidence, Read, SourceState};
 pub use record::RecordChange;
 pub use result::ConvergenceResult;
 pub use semi_sync::{Acknowledger, Commits};
-pub use source::{Convergence, FencedSource, Spare, sites_to_repoint};
+pub use source::{Convergence, FencedSource, Follow, Spare, sites_to_repoint};
 pub use step::{Action, Decision, Locking, Notice, Plan, Step, Then};

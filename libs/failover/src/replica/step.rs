@@ -97,6 +97,8 @@ pub enum Notice {
     DiscardingRelayLog(GtidSet),
     /// A spare is about to be moved to this run's target.
     MovingSpare(bloodraven_types::RunId),
+    /// The head is about to be connected to the source at this address.
+    FollowingSource(String),
     /// The replica has begun to acknowledge.
     Acknowledging,
     /// Commits now wait for this many acknowledgements.

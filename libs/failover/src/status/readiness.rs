@@ -51,6 +51,8 @@ pub mod reason {
     pub const NO_PRIMARY: &str = "NoPrimary";
     /// A failover has begun, and the group has not been evaluated since.
     pub const FAILOVER_IN_PROGRESS: &str = "FailoverInProgress";
+    /// The group is a standby. The condition is true if another site could become its head.
+    pub const STANDBY: &str = "Standby";
 }
 
 /// The state of a group that would not fail over.

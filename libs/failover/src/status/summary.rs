@@ -13,13 +13,14 @@ use bloodraven_types::group::{
     CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, GroupStatus,
     READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
 };
-use bloodraven_types::latest::{ARCHIVING_CONDITION, Group};
+use bloodraven_types::latest::{ARCHIVING_CONDITION, FOLLOWING_CONDITION, Group};
 use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
+use crate::standby;
 use crate::status::{blocked_commits, late_loss, readiness};
 use crate::step::{Step, Verdict, Write};
 use crate::view::primary;
@@ -92,6 +93,10 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
         Some(finding) => set_condition(&mut conditions, group, CACHE_READY_CONDITION, finding, now),
         None if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) => {}
         None => conditions.retain(|condition| condition.kind != CACHE_READY_CONDITION),
+    }
+    match standby::summary::following(group) {
+        Some(finding) => set_condition(&mut conditions, group, FOLLOWING_CONDITION, finding, now),
+        None => conditions.retain(|condition| condition.kind != FOLLOWING_CONDITION),
     }
     if group.status.backup.is_some() {
         set_condition(
@@ -215,12 +220,21 @@ fn ready_condition(group: &Group) -> ConditionState {
         let problems: Vec<String> = group.problems.iter().map(ToString::to_string).collect();
         return not("InvalidSpec", problems.join("; "));
     }
+    let following = standby::summary::following(group).filter(|_| standby::is_standby(group));
+    if let Some(state) = following.as_ref().filter(|state| !state.holds) {
+        return not("SourceNotFollowed", state.message.clone());
+    }
+    let role = if following.is_some() {
+        "follows the source"
+    } else {
+        "accepts writes"
+    };
     let Some(primary) = primary::published(group) else {
         return not("TopologyPolled", "no site is known to accept writes".to_owned());
     };
     let sites = observed_sites(group);
     let writable: Vec<&SiteName> = sites_in_state(&sites, SiteState::Writable);
-    if writable != [primary] {
+    if writable != [primary] && following.is_none() {
         let message = if writable.is_empty() {
             format!("\"{primary}\" has not been observed accepting writes yet")
         } else {
@@ -242,13 +256,13 @@ fn ready_condition(group: &Group) -> ConditionState {
         return ConditionState {
             holds: true,
             reason: "TopologyPolled",
-            message: format!("\"{primary}\" accepts writes and all replicas replicate from it"),
+            message: format!("\"{primary}\" {role} and all replicas replicate from it"),
         };
     }
     not(
         "TopologyPolled",
         format!(
-            "\"{primary}\" accepts writes; not yet replicating from it: {}",
+            "\"{primary}\" {role}; not yet replicating from it: {}",
             format_site_list(&behind)
         ),
     )
@@ -269,7 +283,11 @@ fn degraded_condition(group: &Group) -> ConditionState {
         .collect();
     let writable = sites_in_state(&sites, SiteState::Writable);
     let promotable = |name: &&&SiteName| group.site(name).map(|site| site.role) == Some(SiteRole::PrimaryCandidate);
-    let foreign: Vec<&SiteName> = writable.iter().filter(|name| !promotable(name)).copied().collect();
+    let foreign: Vec<&SiteName> = writable
+        .iter()
+        .filter(|name| !promotable(name) || standby::is_standby(group))
+        .copied()
+        .collect();
     if !foreign.is_empty() {
         return is(
             "Degraded",
@@ -289,7 +307,10 @@ fn degraded_condition(group: &Group) -> ConditionState {
     if !core.is_empty() && silent.len() == core.len() {
         return is("TotalLoss", "all sites are unreachable".to_owned());
     }
-    let Some(primary) = writable.first() else {
+    if let Some((reason, message)) = standby::summary::source_problem(group) {
+        return is(reason, message);
+    }
+    let Some(primary) = writable.first().copied().or(standby::head(group)) else {
         return match silent.as_slice() {
             [] => is("NoPrimary", "no site accepts writes".to_owned()),
             silent => is(

@@ -21,11 +21,14 @@ use super::recorded::status_of;
 use crate::ownership::claim;
 use crate::planned::follow_up;
 use crate::planned::stage::{PromotionStage, promotion_stage};
+use crate::standby;
 use crate::status::history;
 
-/// `status.activeSite`, which follows a promotion one probe later.
+/// `status.activeSite`, which follows a promotion one probe later. In a [standby](crate::standby) it is the head, which is
+/// read-only.
 pub fn observed(group: &Group) -> Option<&SiteName> {
-    group.status.active_site.as_ref()
+    let active = group.status.active_site.as_ref();
+    active.filter(|active| !standby::is_standby(group) || standby::is_head(group, active))
 }
 
 /// The spec of the [`observed`] primary.
@@ -61,6 +64,9 @@ pub fn last_known(group: &Group) -> Option<&SiteName> {
 
 /// Returns the site to route clients to, or `None` during a failover or if the primary is unknown.
 pub fn published(group: &Group) -> Option<&SiteName> {
+    if standby::is_standby(group) {
+        return standby::head(group);
+    }
     if let Some(emergency) = group.status.emergency.as_ref().filter(|run| run.is_live()) {
         if emergency.phase == EmergencyPhase::Publishing {
             return emergency.target_site.as_ref();

@@ -50,6 +50,7 @@ fn settings(seconds: u32) -> HolderSettings {
     HolderSettings {
         site: SiteName::from("iad"),
         is_candidate: true,
+        is_standby: false,
         duration: LeaseDuration::seconds(seconds),
         renew_interval: Duration::from_secs(2),
         semi_sync: false,

@@ -15,6 +15,7 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
+use bloodraven_types::latest::SourceSpec;
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
 use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
@@ -454,6 +455,10 @@ impl RoleStatements for MysqlSession {
 
     async fn enable_offline_mode(&mut self) -> Result<(), DatabaseError> {
         self.execute_change("SET GLOBAL offline_mode = ON").await
+    }
+
+    async fn follow_source(&mut self, source: &SourceSpec, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        self.start_following(source, expendable).await
     }
 
     async fn clone_from_outside(&mut self, donor: &OutsideDonor) -> Result<(), DatabaseError> {

@@ -1,15 +1,17 @@
-//! Configures a server's replication source. Every `CHANGE REPLICATION SOURCE TO` that the controllers send goes
-//! through [`MysqlSession::change_channel`], which protects the relay log.
+//! Configures a server's replication source. Every `CHANGE REPLICATION SOURCE TO` that the controllers send is in this
+//! file, behind a check that protects the relay log.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{DatabaseError, ReplicationSource};
+use bloodraven_ports::{DatabaseError, ReplicationSource, SecretAge};
+use bloodraven_types::latest::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
 use super::MysqlSession;
 use crate::channel_tls;
 use crate::options::ReplicationTls;
 use crate::rows::{self, ResultSets, column};
-use crate::statement::{SourceChange, Statement};
+use crate::source;
+use crate::statement::{Effect, SourceChange, Statement};
 
 const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
 
@@ -80,6 +82,32 @@ impl MysqlSession {
         };
         self.change_channel(change, &GtidSet::new()).await?;
         self.execute_change("START REPLICA IO_THREAD").await
+    }
+
+    /// See [`RoleStatements::follow_source`](bloodraven_ports::RoleStatements::follow_source).
+    pub(super) async fn start_following(&self, source: &SourceSpec, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
+        let connector = self.connector.for_source(source, SecretAge::Any).await;
+        let connector = connector.map_err(|error| DatabaseError::Unsupported {
+            site: self.connector.address.site.clone(),
+            detail: error.to_string(),
+        })?;
+        let known = |answer: &ResultSets| {
+            let channel = rows::rows(answer, 0).first();
+            let applier = channel
+                .map(|row| column::<String>(row, "Replica_SQL_Running"))
+                .transpose()?;
+            Ok((applier.as_deref() == Some("Yes"), rows::lost_relay_log(answer)?))
+        };
+        let channels = Statement::read_only(rows::CHANNELS_QUERY);
+        let (is_applying, lost_relay_log) = self.read(channels, self.statement_timeout(), known).await?;
+        if lost_relay_log.is_some() {
+            self.reset_channel("RESET REPLICA", expendable).await?;
+        }
+        let statement = Statement::with_password(Effect::Changes, &connector.options, |password| {
+            source::follow_statement(&connector, source, !is_applying, password)
+        });
+        self.run(statement.with_relay_log_check(expendable)).await.map(drop)
     }
 
     pub(super) async fn set_tls(&self, tls: &ChannelTls) -> Result<(), DatabaseError> {

@@ -129,3 +129,17 @@ impl DatabaseError {
         }
     }
 }
+
+/// Why the outside source of a standby group cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    /// It does not respond.
+    #[error("the source does not respond: {0}")]
+    Unreachable(String),
+    /// The Secret cannot be read, or the source rejects its account.
+    #[error("cannot log in to the source: {0}")]
+    LoginRejected(String),
+    /// It is not a supported server, or the account lacks a privilege.
+    #[error("the source cannot be used: {0}")]
+    Unsuitable(String),
+}

@@ -11,7 +11,7 @@
 use std::ops::{Deref, DerefMut};
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, SourceSpec};
 use bloodraven_types::observation::{GuardObservation, ScheduledEvent, ServerObservation};
 use bloodraven_types::tls::ChannelTls;
 
@@ -204,6 +204,7 @@ impl<S: DatabaseSession> Locked<S> {
         disable_offline_mode() -> ();
         enable_offline_mode() -> ();
         clone_from_outside(donor: &OutsideDonor) -> ();
+        follow_source(source: &SourceSpec, expendable: &GtidSet) -> ();
     }
 
     fn statements(&mut self) -> Result<&mut impl RoleStatements, DatabaseError> {

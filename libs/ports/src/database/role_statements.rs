@@ -1,6 +1,7 @@
 //! The statements that change a server's role or its replication channel.
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::latest::SourceSpec;
 use bloodraven_types::observation::{GuardObservation, ScheduledEvent, ServerObservation};
 use bloodraven_types::tls::ChannelTls;
 
@@ -145,4 +146,13 @@ pub trait RoleStatements: Send {
     /// Like `clone_from`, for a server outside the group. The connection is encrypted, but the donor's certificate is not
     /// verified.
     fn clone_from_outside(&mut self, donor: &OutsideDonor) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Points a stopped receiver at the outside source of a standby group, and starts both threads. The channel stores no
+    /// account and does not retry, so it connects only through this call. Unless the applier runs, this deletes the relay log,
+    /// which may hold only the `expendable` transactions.
+    fn follow_source(
+        &mut self,
+        source: &SourceSpec,
+        expendable: &GtidSet,
+    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 }

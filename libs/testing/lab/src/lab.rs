@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 
 use crate::error::LabError;
 use crate::files;
-use crate::install::mysql_template;
+use crate::install::{ExtractedTree, mysql_template_of};
 use crate::manifests;
 use crate::options::LabOptions;
 use crate::plan;
@@ -322,7 +322,7 @@ impl Lab {
             s3: None,
             spare_port: 0,
             kube: None,
-            credentials: Credentials::random()?,
+            credentials: Credentials::random()?.beside(options.beside.as_ref()),
             processes: Vec::new(),
         };
         let lab = Self {
@@ -340,7 +340,8 @@ impl Lab {
         if self.state.mysql.is_empty() {
             return Ok(());
         }
-        let template = run_blocking(|| Ok(mysql_template()?)).await?;
+        let series = options.series;
+        let template = run_blocking(move || Ok(mysql_template_of(&ExtractedTree::of_mysql(series)?)?)).await?;
         try_join_all(self.state.mysql.iter().map(async |node| {
             let (own_node, own_template) = (node.clone(), template.clone());
             run_blocking(move || {

@@ -62,6 +62,7 @@ mod writer;
 
 pub use access::MysqlAccount;
 pub use binlog_reader::BinlogReader;
+pub use bloodraven_server_binaries::Series;
 pub use bloodraven_server_binaries::{
     ExtractedTree, InstallError, KUBE_ASSETS_VARIABLE, MYSQL_VARIABLE, Part, Progress, SYSTEM_PACKAGES, SilentProgress,
     cache_dir, faketime_library, install, kubectl, valkey_client,

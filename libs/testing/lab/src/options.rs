@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use bloodraven_server_binaries::Series;
 use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
@@ -98,6 +99,11 @@ pub struct LabOptions {
     pub power_losses: bool,
     /// The sites, starting with the initial primary.
     pub sites: Vec<SiteOptions>,
+    /// The release series of the servers, in place of the one that the environment selects.
+    pub series: Option<Series>,
+    /// The accounts of a lab that this one may replicate with. This lab then has the same application account, and its own
+    /// server IDs and names for the controllers' accounts.
+    pub beside: Option<crate::Credentials>,
     /// Enables MySQL's Performance Schema, which costs 150 MB per server.
     pub performance_schema: bool,
     /// Installs the guard on every server: the event that fences the server when no sidecar holds its lock. All servers
@@ -154,6 +160,8 @@ impl Default for LabOptions {
                 SiteOptions::new("pdx", SiteRole::PrimaryCandidate),
                 SiteOptions::new("ord", SiteRole::DisasterRecovery),
             ],
+            series: None,
+            beside: None,
             performance_schema: false,
             guarded: false,
             unprepared: false,

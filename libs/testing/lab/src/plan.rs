@@ -27,7 +27,7 @@ pub(crate) fn plan(dir: &Path, options: &LabOptions, credentials: Credentials) -
         processes: Vec::new(),
     };
     if options.mysql {
-        mysql::write_script(dir)?;
+        mysql::write_script(dir, options)?;
         for (index, site) in options.sites.iter().enumerate() {
             let (node, spec) = mysql::plan(dir, options, index, site, &mut ports)?;
             state.mysql.push(node);

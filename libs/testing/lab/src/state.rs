@@ -256,6 +256,16 @@ impl Credentials {
             knot: account("bloodraven")?,
         })
     }
+
+    /// See [`crate::LabOptions::beside`].
+    pub(crate) fn beside(mut self, other: Option<&Self>) -> Self {
+        if let Some(other) = other {
+            self.app = other.app.clone();
+            self.bloodraven.user.push_str("_2");
+            self.replication.user.push_str("_2");
+        }
+        self
+    }
 }
 
 impl LabState {

@@ -155,6 +155,21 @@ impl ExtractedTree {
         })
     }
 
+    /// The tree of this release series of MySQL, which is installed if necessary, or else the one that the environment selects.
+    ///
+    /// # Errors
+    /// `NotInstalled`, or the error of the installation.
+    pub fn of_mysql(series: Option<Series>) -> Result<Self, InstallError> {
+        let Some(series) = series else {
+            return Self::of(Part::Mysql);
+        };
+        Ok(Self {
+            part: Part::Mysql,
+            is_given: true,
+            root: crate::install_mysql_series(series, &crate::SilentProgress)?,
+        })
+    }
+
     /// Whether this installation was selected with [`MYSQL_VARIABLE`].
     #[must_use]
     pub const fn is_given(&self) -> bool {

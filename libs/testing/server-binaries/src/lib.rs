@@ -35,11 +35,12 @@ pub use extracted::{ExtractedTree, MYSQL_VARIABLE};
 pub use files::cache_dir;
 pub use kube::KUBE_ASSETS_VARIABLE;
 pub use kube_version::{KUBERNETES_VARIABLE, KubernetesVersion};
+pub use mysql_lts::Series;
 use package_file::PackageFile;
 pub use part::Part;
 pub use progress::{Progress, SilentProgress};
 pub use s3::{s3_server, seaweedfs};
-pub use template::{mysql_folders, mysql_template};
+pub use template::{mysql_folders, mysql_template, mysql_template_of};
 
 /// The packages that a bare Debian or Ubuntu needs for building the workspace, for [`install`] and for the tests.
 pub const SYSTEM_PACKAGES: &[&str] = &[
@@ -127,14 +128,14 @@ pub fn install(parts: &[Part], progress: &dyn Progress) -> Result<(), InstallErr
     results.into_iter().collect()
 }
 
-/// Installs MySQL 8.4 unless it is already installed, and returns the directory that holds `bin`, `lib` and `share`.
+/// Installs a release series unless it is already installed, and returns the directory that holds `bin`, `lib` and `share`.
 ///
 /// # Errors
 /// The error of the step that failed.
-pub fn install_mysql_lts(progress: &dyn Progress) -> Result<PathBuf, InstallError> {
+pub fn install_mysql_series(series: Series, progress: &dyn Progress) -> Result<PathBuf, InstallError> {
     let _lock = lock(Part::Mysql, progress)?;
-    mysql_lts::Series::CHART.install(progress)?;
-    Ok(mysql_lts::Series::CHART.root())
+    series.install(progress)?;
+    Ok(series.root())
 }
 
 /// Installs the name service module `myhostname` unless it is already installed, and returns its path.
@@ -163,7 +164,7 @@ pub fn install_part(part: Part, progress: &dyn Progress) -> Result<(), InstallEr
         return Ok(());
     }
     if part == Part::Mysql && extracted::given_mysql().is_some() {
-        if let Some(series) = mysql_lts::Series::selected() {
+        if let Some(series) = Series::selected() {
             series.install(progress)?;
         }
         part.check()?;

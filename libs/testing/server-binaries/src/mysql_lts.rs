@@ -9,8 +9,8 @@ use crate::part::Part;
 use crate::progress::Progress;
 
 /// A release series.
-#[derive(Clone, Copy)]
-pub(crate) struct Series {
+#[derive(Clone, Copy, Debug)]
+pub struct Series {
     /// The value of [`MYSQL_VARIABLE`](crate::MYSQL_VARIABLE) that selects it instead of a directory.
     name: &'static str,
     release: &'static str,
@@ -18,11 +18,12 @@ pub(crate) struct Series {
 
 impl Series {
     /// The series that the chart deploys.
-    pub(crate) const CHART: Self = Self {
+    pub const CHART: Self = Self {
         name: "8.4",
         release: "8.4.2",
     };
-    const OLDEST: Self = Self {
+    /// The oldest supported series.
+    pub const OLDEST: Self = Self {
         name: "8.0",
         release: "8.0.33",
     };

@@ -19,7 +19,14 @@ const INITIAL_REDO_CAPACITY: &str = "64M";
 /// # Errors
 /// `NotInstalled`, or the error of the step that failed.
 pub fn mysql_template() -> Result<PathBuf, InstallError> {
-    let tree = ExtractedTree::of(Part::Mysql)?;
+    mysql_template_of(&ExtractedTree::of(Part::Mysql)?)
+}
+
+/// Like [`mysql_template`], for this installation.
+///
+/// # Errors
+/// The error of the step that failed.
+pub fn mysql_template_of(tree: &ExtractedTree) -> Result<PathBuf, InstallError> {
     let dir = Part::Mysql.dir();
     files::create_dir(&dir)?;
     let version = run("mysql", tree.std_command("usr/sbin/mysqld")?.arg("--version"))?;
@@ -34,7 +41,7 @@ pub fn mysql_template() -> Result<PathBuf, InstallError> {
         let scratch = dir.join("template");
         files::remove_all(&scratch)?;
         files::create_dir(&scratch)?;
-        let made = make_template(&tree, &scratch, &archive);
+        let made = make_template(tree, &scratch, &archive);
         files::remove_all(&scratch)?;
         made?;
     }

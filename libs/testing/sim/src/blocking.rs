@@ -55,6 +55,7 @@ impl Statement {
             | Self::HasPartialTransaction
             | Self::KillWaitingAppliers
             | Self::ReceiveFrom(_)
+            | Self::FollowSource(..)
             | Self::ResetReplicaAll
             | Self::ChangeSource(..)
             | Self::StartReplica

@@ -11,13 +11,17 @@ use crate::statement::{Refusal, Statement};
 
 /// The lag of a new channel that has no predecessor to inherit it from.
 const DEFAULT_LAG: Duration = Duration::from_millis(5);
+/// The error of a receiver that is started without its account.
+pub(crate) const NO_ACCOUNT: &str = "Invalid (empty) username when attempting to connect to the source server";
 
 impl Server {
     /// Starts the receivers. Whether a receiver acknowledges is fixed when it starts.
     pub(crate) fn start_receivers(&mut self, up_at: Duration) {
         let acknowledges = self.semi_sync_replica == Some(true);
         for channel in &mut self.channels {
-            if channel.io_error.take().is_some() || !channel.io_started {
+            if channel.connects_once && (channel.io_error.is_some() || !channel.io_started) {
+                channel.io_error = Some(NO_ACCOUNT.to_owned());
+            } else if channel.io_error.take().is_some() || !channel.io_started {
                 channel.io_started = true;
                 channel.up_at = up_at;
                 channel.acknowledges = acknowledges;
@@ -55,10 +59,30 @@ impl Server {
                 channel.lose_relay_log();
             }
             channel.source = (source.host.clone(), source.port);
-            channel.source_uuid = None;
+            (channel.source_uuid, channel.connects_once) = (None, false);
             channel.position = 0;
         }
         self.start_receivers(up_at);
+    }
+
+    /// Connects a stopped receiver to the outside source, and starts the applier.
+    pub(crate) fn follow_source(&mut self, source: &ReplicationSource, up_at: Duration) -> Result<(), Refusal> {
+        if self
+            .channels
+            .iter()
+            .any(|channel| channel.io_started && channel.io_error.is_none())
+        {
+            return Err((3021, "the receiver is running"));
+        }
+        if self.channels.is_empty() {
+            self.change_source(source)?;
+        }
+        self.receive_from(source, up_at);
+        for channel in &mut self.channels {
+            channel.connects_once = true;
+            channel.start(up_at);
+        }
+        Ok(())
     }
 
     pub(crate) fn apply_relay_log(&mut self, drop_delay: bool, up_at: Duration) -> Result<(), Refusal> {
@@ -123,7 +147,7 @@ impl Server {
 
     /// The check that the adapter sends with each statement that can delete a relay log.
     pub(crate) fn check_relay_log_before(&self, statement: &Statement) -> Result<(), Refusal> {
-        if let Statement::ChangeSource(_, expendable) = statement {
+        if let Statement::ChangeSource(_, expendable) | Statement::FollowSource(_, expendable) = statement {
             self.check_relay_log(expendable)
         } else if matches!(statement, Statement::ReceiveFrom(_) | Statement::ResetReplicaAll) {
             self.check_relay_log(&GtidSet::new())

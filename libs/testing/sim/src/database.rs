@@ -4,11 +4,15 @@ mod session;
 
 use std::time::Duration;
 
-use bloodraven_ports::{Database, DatabaseError, HostResponse, ServerAddress};
+use bloodraven_ports::{
+    Database, DatabaseError, DatabaseSession as _, GroupAccess, HostResponse, ServerAddress, SourceError, SourceRead,
+};
 use bloodraven_types::SiteName;
+use bloodraven_types::latest::{SourceObservation, SourceSpec};
 
 use crate::blocking::LOCK_WAIT_TIMEOUT;
 use crate::call::{Call, CallOutcome};
+use crate::sites::OUTSIDE;
 
 use crate::server::{Link, Server, ServerSession};
 use crate::statement::{Applied, Fault, Kind, Response, Statement, no_response_error, refused};
@@ -99,6 +103,23 @@ impl Database for SimDatabase {
 
     async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
         self.log_in(address).await
+    }
+
+    async fn read_source(
+        &self,
+        group: &GroupAccess,
+        source: &SourceSpec,
+        _: SourceRead,
+    ) -> Result<SourceObservation, SourceError> {
+        let address = ServerAddress {
+            site: SiteName::new(OUTSIDE),
+            host: source.host.clone(),
+            port: source.port,
+            group: Some(group.clone().into()),
+        };
+        let seen = async { self.open(&address).await?.observe().await }.await;
+        let seen = seen.map_err(|error| SourceError::Unreachable(error.to_string()))?;
+        Ok(self.0.state().describe_source(seen))
     }
 
     async fn check_host(&self, address: &ServerAddress, _other_port: u16, limit: Duration) -> HostResponse {

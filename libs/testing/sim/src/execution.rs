@@ -27,6 +27,7 @@ impl WorldState {
         // These mutants stand for misreading the relay log everywhere, including in the adapter's check.
         let checks_relay_log =
             !self.has_mutant(Mutant::ReceivedNotLookedAt) && !self.has_mutant(Mutant::RelayTakenForApplied);
+        self.end_lost_connections(&call.site);
         let connected = self.channel_connectivity(&call.site);
         let ackers = self.acknowledger_count(&call.site);
         let is_asked = self.is_asked_to_acknowledge(&call.site);
@@ -84,6 +85,7 @@ impl WorldState {
             Statement::StopReplica => server.stop_replica().map_err(refuse)?,
             Statement::KillWaitingAppliers => server.stop_appliers(),
             Statement::ReceiveFrom(source) => server.receive_from(source, up_at),
+            Statement::FollowSource(source, _) => server.follow_source(source, up_at).map_err(refuse)?,
             Statement::ApplyRelayLog { drop_delay } => server.apply_relay_log(*drop_delay, up_at).map_err(refuse)?,
             Statement::ResetReplicaAll => server.reset_replica_all().map_err(refuse)?,
             Statement::ChangeSource(source, _) => server.change_source(source).map_err(refuse)?,

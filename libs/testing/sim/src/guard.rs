@@ -14,6 +14,7 @@ use crate::mysqld::{self, Variable};
 use crate::processes::sidecar_of;
 use crate::scenario::{DisturbanceKind, ServerFault};
 use crate::server::{Link, Server};
+use crate::sites::OUTSIDE;
 use crate::sites::known_site;
 use crate::world::{Arrival, WorldState};
 
@@ -31,7 +32,12 @@ const BOOT_TIME: Duration = Duration::from_secs(3);
 impl WorldState {
     /// Starts the guard in every server, each at a random offset.
     pub(crate) fn start_guards(&mut self) {
-        let sites: Vec<SiteName> = self.servers.keys().cloned().collect();
+        let sites: Vec<SiteName> = self
+            .servers
+            .keys()
+            .filter(|site| site.as_str() != OUTSIDE)
+            .cloned()
+            .collect();
         for site in sites {
             // The sidecars have started by then.
             let first = self.now + GUARD_FENCE_TIME + self.random.duration(&(Duration::ZERO..=GUARD_POLL_INTERVAL));

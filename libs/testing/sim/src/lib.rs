@@ -35,6 +35,7 @@ mod manual;
 pub mod mutant;
 pub mod mysqld;
 pub mod network;
+mod outside;
 pub mod processes;
 pub mod publication;
 mod published;

@@ -27,6 +27,8 @@ pub struct Replica {
     pub sql_started: bool,
     /// Whether the IO thread acknowledges what it receives.
     pub acknowledges: bool,
+    /// Whether the IO thread stops for good when it loses its connection, because the channel has no retries and no account.
+    pub connects_once: bool,
     /// When the threads finish starting.
     pub up_at: Duration,
     /// When the IO thread connects to its source, if that is later than `up_at`. Until then it reports `Connecting`.
@@ -61,6 +63,7 @@ impl Replica {
             io_started: true,
             sql_started: true,
             acknowledges: false,
+            connects_once: false,
             up_at: Duration::ZERO,
             connected_at: Duration::ZERO,
             transit: NETWORK_LATENCY.min(lag),

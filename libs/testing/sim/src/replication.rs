@@ -64,7 +64,7 @@ impl WorldState {
         server.is_some_and(|server| server.channels.iter().any(lost))
     }
 
-    fn source_of(&self, channel: &Replica) -> Option<&Server> {
+    pub(crate) fn source_of(&self, channel: &Replica) -> Option<&Server> {
         self.servers.values().find(|server| server.address == channel.source)
     }
 
@@ -106,6 +106,7 @@ impl WorldState {
 
     /// Receives, then applies, the transactions that are due. Returns whether there were any.
     fn replicate_to(&mut self, site: &SiteName) -> bool {
+        self.end_lost_connections(site);
         let received = self.receive_at(site);
         self.apply_at(site) || received
     }

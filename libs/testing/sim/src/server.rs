@@ -385,6 +385,9 @@ impl Server {
             channel.io_started = true;
             channel.sql_started = true;
             channel.acknowledges = false;
+            if channel.connects_once {
+                channel.io_error = Some(crate::channels::NO_ACCOUNT.to_owned());
+            }
             channel.up_at = at;
             channel.lose_relay_log();
         }

@@ -10,6 +10,8 @@ pub const TARGET: &str = "pdx";
 pub const PEER: &str = "ord";
 /// The reader, where there is one.
 pub const READER: &str = "lax";
+/// The server outside the group that a standby follows, where there is one.
+pub(crate) const OUTSIDE: &str = "outside";
 
 /// The static name of a site, if it is one of the simulated sites.
 pub(crate) fn known_site(site: &SiteName) -> Option<&'static str> {

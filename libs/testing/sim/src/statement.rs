@@ -37,6 +37,7 @@ pub enum Kind {
     HasPartialTransaction,
     KillWaitingAppliers,
     ReceiveFrom,
+    FollowSource,
     ResetReplicaAll,
     ChangeSource,
     StartReplica,
@@ -75,6 +76,7 @@ pub(crate) enum Statement {
     HasPartialTransaction,
     KillWaitingAppliers,
     ReceiveFrom(ReplicationSource),
+    FollowSource(ReplicationSource, bloodraven_gtid::GtidSet),
     ResetReplicaAll,
     ChangeSource(ReplicationSource, bloodraven_gtid::GtidSet),
     StartReplica,
@@ -157,6 +159,7 @@ impl Kind {
             | Self::StartReceiver
             | Self::StopReplica
             | Self::ReceiveFrom
+            | Self::FollowSource
             | Self::KillWaitingAppliers
             | Self::ResetReplicaAll
             | Self::ChangeSource
@@ -228,6 +231,7 @@ impl Kind {
             Self::HasPartialTransaction => "SHOW REPLICA STATUS",
             Self::KillWaitingAppliers => "KILL the appliers that wait",
             Self::ReceiveFrom => "CHANGE REPLICATION SOURCE TO; START REPLICA IO_THREAD",
+            Self::FollowSource => "CHANGE REPLICATION SOURCE TO; START REPLICA USER",
             Self::ResetReplicaAll => "RESET REPLICA ALL",
             Self::ChangeSource => "CHANGE REPLICATION SOURCE TO",
             Self::StartReplica => "START REPLICA",
@@ -267,6 +271,7 @@ impl Statement {
             Self::HasPartialTransaction => Kind::HasPartialTransaction,
             Self::KillWaitingAppliers => Kind::KillWaitingAppliers,
             Self::ReceiveFrom(_) => Kind::ReceiveFrom,
+            Self::FollowSource(..) => Kind::FollowSource,
             Self::ResetReplicaAll => Kind::ResetReplicaAll,
             Self::ChangeSource(..) => Kind::ChangeSource,
             Self::StartReplica => Kind::StartReplica,

@@ -152,7 +152,12 @@ impl fmt::Display for LastObservation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => formatter.write_str("the group was not seen"),
-            Self::Group(group) => write!(formatter, "{}\n{:#?}", summarize(group), group.status),
+            Self::Group(group) => write!(
+                formatter,
+                "{}\n{:#?}",
+                summarize(group),
+                (&group.added_status.source, &group.status)
+            ),
             Self::Deleted => formatter.write_str("the group was deleted"),
             Self::Failure(error) => write!(formatter, "the watch failed: {error}"),
         }

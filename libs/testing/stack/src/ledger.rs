@@ -13,11 +13,11 @@ use crate::stack::Stack;
 
 /// Interval between writes of each test writer. A shorter interval would not measure outages more precisely, because a
 /// failed write is retried immediately. At 400 commits per second, three servers keep a core busy.
-const WRITE_INTERVAL: Duration = Duration::from_millis(40);
+pub(crate) const WRITE_INTERVAL: Duration = Duration::from_millis(40);
 /// Time allowed for replicas to catch up with the active site before the ledger is verified.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Retry interval of a client that is pinned to one site while that site rejects its writes.
-const PINNED_CLIENT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const PINNED_CLIENT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running ledger and the path of its store.
 #[derive(Debug)]
@@ -25,8 +25,8 @@ pub struct RunningLedger {
     /// The writers.
     pub running: LedgerRun,
     /// Clients that bypass the Service, each pinned to one site.
-    strays: Vec<LedgerRun>,
-    store: PathBuf,
+    pub(crate) strays: Vec<LedgerRun>,
+    pub(crate) store: PathBuf,
 }
 
 impl Stack {

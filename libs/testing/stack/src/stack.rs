@@ -175,7 +175,8 @@ impl Stack {
     /// # Errors
     /// As [`Stack::up`].
     pub async fn start_components_except(&self, later: &[Component]) -> Result<(), StackError> {
-        if self.start_sidecars().await? {
+        let is_standby = self.read_group().await?.added_spec.source.is_some();
+        if self.start_sidecars().await? && !is_standby {
             self.lab.make_first_writable().await?;
         }
         let programs: BTreeSet<Component> = self

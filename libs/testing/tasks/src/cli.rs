@@ -202,6 +202,9 @@ pub struct ClusterTest {
     /// Test the caches instead: a rollout that leaves MySQL alone, and snapshot upgrades.
     #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption"])]
     pub cache: bool,
+    /// Test standbys instead: a move in from a plain server, and then to a second group and back.
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption", "cache", "kubeconfig"])]
+    pub standby: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,
@@ -271,6 +274,9 @@ pub struct Demo {
     /// Instead, get a dropped table back under load, and restore the whole group across two failovers.
     #[arg(long, conflicts_with_all = ["switchovers", "json", "without_cache", "without_sidecars"])]
     pub restore: bool,
+    /// Instead, move from a plain MySQL 8.0 into a group that runs 8.4, under load.
+    #[arg(long, conflicts_with_all = ["switchovers", "json", "without_cache", "without_sidecars", "restore"])]
+    pub migrate: bool,
     /// Use release builds.
     #[arg(long)]
     pub release: bool,

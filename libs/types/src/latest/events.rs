@@ -27,6 +27,16 @@ vocabulary!(
         DragonflyUpgradeCompleted,
         /// A snapshot upgrade was abandoned. If the master had already stopped, a replica with its data replaces it.
         DragonflyUpgradeFailed,
+        /// A site has become the head of a standby group.
+        HeadChanged,
+        /// The head replicates from the source.
+        SourceFollowed,
+        /// The head cannot replicate from the source. The message has the cause and the way out.
+        SourceNotFollowed,
+        /// A cutover has ended the group's time as a standby.
+        CutoverSucceeded,
+        /// A cutover was refused, withdrawn or timed out. The group is still a standby.
+        CutoverFailed,
     }
 );
 
@@ -37,8 +47,15 @@ impl AddedEventReason {
             Self::BinaryLogsAtRisk
             | Self::NeededBinaryLogsPurged
             | Self::EncryptionKeyMissing
-            | Self::DragonflyUpgradeFailed => true,
-            Self::DragonflyUpgradeDeferred | Self::DragonflyUpgradeStarted | Self::DragonflyUpgradeCompleted => false,
+            | Self::DragonflyUpgradeFailed
+            | Self::SourceNotFollowed
+            | Self::CutoverFailed => true,
+            Self::DragonflyUpgradeDeferred
+            | Self::DragonflyUpgradeStarted
+            | Self::DragonflyUpgradeCompleted
+            | Self::HeadChanged
+            | Self::SourceFollowed
+            | Self::CutoverSucceeded => false,
         }
     }
 
@@ -46,12 +63,17 @@ impl AddedEventReason {
     pub const fn runbook_link(self) -> Option<&'static str> {
         match self {
             Self::BinaryLogsAtRisk => Some("k8s/runbook.md#mysqlbinarylogsatrisk"),
+            Self::SourceNotFollowed => Some("k8s/runbook.md#mysqlsourcenotfollowed"),
             Self::NeededBinaryLogsPurged => Some(Section::SiteNeedsReclone.link()),
             Self::EncryptionKeyMissing
             | Self::DragonflyUpgradeDeferred
             | Self::DragonflyUpgradeStarted
             | Self::DragonflyUpgradeCompleted
-            | Self::DragonflyUpgradeFailed => None,
+            | Self::DragonflyUpgradeFailed
+            | Self::HeadChanged
+            | Self::SourceFollowed
+            | Self::CutoverSucceeded
+            | Self::CutoverFailed => None,
         }
     }
 }

@@ -10,6 +10,7 @@ mod data_problems;
 mod encryption;
 mod events;
 mod sidecar;
+mod source;
 mod spec;
 mod status;
 
@@ -21,6 +22,10 @@ pub use data_problems::{DataProblems, ServerProblems};
 pub use encryption::{KeyNumber, NeededKey};
 pub use events::{AddedEventReason, AnyEventReason};
 pub use sidecar::{SidecarReport, UnfencedShutdown};
+pub use source::{
+    Cutover, CutoverRequest, CutoverState, FOLLOWING_CONDITION, SourceObservation, SourceSpec, SourceState,
+    SourceStatus, SourceTls, WritesStopped,
+};
 pub use spec::SpecAdditions;
 pub use status::{ARCHIVING_CONDITION, SpareAckers, StatusAdditions};
 

@@ -11,4 +11,8 @@ pub struct SpecAdditions {
     /// The purge of binary logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binary_logs: Option<super::BinaryLogsSpec>,
+    /// Makes the group a standby: no site accepts writes, and one replicates from this server. Adding it to a running group
+    /// stops that group's writes. Only `kubectl bloodraven cutover` ends that; removing this field does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<super::SourceSpec>,
 }

@@ -31,6 +31,9 @@ pub struct StatusAdditions {
     /// The cache master's snapshot in the latest snapshot upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache_snapshot: Option<super::CacheSnapshot>,
+    /// The relation to `spec.source`. While the group follows it, `activeSite` is the head, which is read-only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Box<super::SourceStatus>>,
 }
 
 /// The sites that planned failovers may have attached to their targets. If the runs promote nothing, they return to the

@@ -71,7 +71,7 @@ impl Donor {
         let engines_file = task.directory.join("other-engines");
         let token = std::fs::read_to_string(BOOT_ID)
             .ok()
-            .map(|boot| format!("{marker} {boot}"));
+            .map(|boot| format!("{marker} {} {boot}", plan.expected));
         if token.is_none() || std::fs::read_to_string(&token_file).ok() != token {
             let scope = check::Scope::all(task.accepted_damage()?);
             let mut scratch = rebuild::rebuild(config, source, plan, &scope, &task.directory, &task.progress).await?;
@@ -302,9 +302,10 @@ async fn prepare(task: &Task, scratch: &mut Scratch, marker: &GtidSet, needs_gua
             session.query(&text).await.context("cannot install the guard")?;
         }
     }
-    session
-        .query(&format!("RESET REPLICA ALL; SET GLOBAL gtid_purged = '+{marker}'"))
-        .await?;
+    session.query("RESET REPLICA ALL").await?;
+    if !marker.is_empty() {
+        session.query(&format!("SET GLOBAL gtid_purged = '+{marker}'")).await?;
+    }
     Ok(())
 }
 

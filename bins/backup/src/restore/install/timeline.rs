@@ -160,7 +160,10 @@ pub(super) async fn begin(
     primary: LineageEntry,
 ) -> Result<Vec<LineageEntry>> {
     let (clients, head) = (&task.clients, task.clients.bucket.head().await?);
-    if let Some(head) = head.as_ref().filter(|head| head.section.marker == *marker) {
+    if let Some(head) = head
+        .as_ref()
+        .filter(|head| head.section.marker == *marker && !marker.is_empty())
+    {
         // That attempt's primary may have been paused since.
         let Promotion {
             site,

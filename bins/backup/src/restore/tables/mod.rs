@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use bloodraven_archive::{Plan, TableSelector};
 use bloodraven_bucket::Bucket;
+use bloodraven_failover::standby;
 use bloodraven_types::text::counted;
 use tokio::time::{Instant, sleep};
 
@@ -96,6 +97,10 @@ async fn on_primary<T, F: Future<Output = Result<T>>>(task: &Task, work: impl Fn
     loop {
         let group = clients.group().await?;
         task.current(&group)?;
+        ensure!(
+            !standby::is_standby(&group),
+            "the group is a standby; restore the table on its source"
+        );
         let attempt = async {
             ensure!(!is_failing_over(&group), "a failover is running");
             let mut server = Server::primary(clients, &group).await?;

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// An administrator's client for a cluster, using the charts in the checkout.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    kubeconfig: PathBuf,
+    pub(super) kubeconfig: PathBuf,
     pub(super) kubectl: PathBuf,
     pub(super) helm: PathBuf,
     pub(super) plugin: PathBuf,

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use bloodraven_chaos::environment::tools_image;
-use bloodraven_server_binaries::{SilentProgress, files, install_mysql_lts, run, s3_server, static_shell};
+use bloodraven_server_binaries::{Series, SilentProgress, files, install_mysql_series, run, s3_server, static_shell};
 use bloodraven_tasks::Workspace;
 
 use super::local::Machine;
@@ -161,7 +161,7 @@ fn add_shell(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Builds the stand-in for MySQL 8.4 on top of `base`.
 fn add_older_mysql(base: &str) -> anyhow::Result<()> {
-    let root = install_mysql_lts(&SilentProgress)?;
+    let root = install_mysql_series(Series::CHART, &SilentProgress)?;
     let dockerfile = root.with_file_name("8.4.Dockerfile");
     let instructions = format!(
         "FROM {base}\nCOPY lib/ /opt/mysql/lib/\nCOPY share/mysql/ /opt/mysql/share/mysql/\n\

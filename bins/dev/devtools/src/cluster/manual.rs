@@ -1,6 +1,6 @@
 //! Runs the commands of the manual's pages, as a reader does who pastes them into a shell.
 //!
-//! Only the namespace is replaced. A function named `helm` adds what the test's cluster needs, such as its images.
+//! Only the namespace and the addresses are replaced. A function named `helm` adds what the test's cluster needs, such as its images.
 
 use std::cell::RefCell;
 use std::io::Write as _;
@@ -37,6 +37,8 @@ pub(super) struct Manual<'a> {
     directory: PathBuf,
     controller_flags: RefCell<Vec<String>>,
     group_flags: RefCell<Vec<String>>,
+    replacements: RefCell<Vec<(&'static str, String)>>,
+    preamble: RefCell<String>,
 }
 
 impl<'a> Manual<'a> {
@@ -58,11 +60,25 @@ impl<'a> Manual<'a> {
             directory,
             controller_flags: RefCell::default(),
             group_flags: RefCell::default(),
+            replacements: RefCell::new(vec![(NAMESPACE, client.namespace.clone())]),
+            preamble: RefCell::default(),
         })
     }
 
     pub(super) fn directory(&self) -> &Path {
         &self.directory
+    }
+
+    /// Replaces a text in all later commands and values.
+    pub(super) fn replace(&self, text: &'static str, by: String) {
+        let mut replacements = self.replacements.borrow_mut();
+        replacements.retain(|(known, _)| *known != text);
+        replacements.push((text, by));
+    }
+
+    /// Runs this script before each later block, for what a reader's shell would remember.
+    pub(super) fn remember(&self, script: &str) {
+        self.preamble.borrow_mut().push_str(&format!("{script}\n"));
     }
 
     /// Adds values to every later upgrade of the controllers.
@@ -114,7 +130,13 @@ impl<'a> Manual<'a> {
         let text = files::read_text(&self.directory.join("k8s/docs").join(page))?;
         let blocks = code_blocks(&text, heading, language);
         ensure!(!blocks.is_empty(), "{page} has no {language} block under {heading:?}");
-        Ok(blocks)
+        let replacements = self.replacements.borrow();
+        let adapt = |block: String| {
+            replacements
+                .iter()
+                .fold(block, |block, (text, by)| block.replace(text, by))
+        };
+        Ok(blocks.into_iter().map(adapt).collect())
     }
 
     fn execute(&self, script: &str, input: &str) -> anyhow::Result<String> {
@@ -128,7 +150,7 @@ impl<'a> Manual<'a> {
         let search_path = std::env::var("PATH").unwrap_or_default();
         let output = Command::new("bash")
             .args(["-euo", "pipefail", "-c"])
-            .arg(PRELUDE.to_owned() + &script.replace(NAMESPACE, &self.client.namespace))
+            .arg([PRELUDE, &self.preamble.borrow(), script].concat())
             .current_dir(&self.directory)
             .env("KUBECONFIG", kubeconfig)
             .env(

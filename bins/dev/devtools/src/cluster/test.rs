@@ -4,6 +4,7 @@ mod cache;
 mod encryption;
 mod guides;
 mod restore;
+mod standby;
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -76,6 +77,7 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         None if options.restore => steps.test_restore(),
         None if options.encryption => steps.test_encryption(&options.name),
         None if options.cache => steps.test_cache(),
+        None if options.standby => steps.test_standby(),
         None if options.outages => steps.measure_outages(),
         None => steps.test_guides(),
         Some(checkout) => steps.test_upgraded_group(&steps.test_upgrade(checkout)?),

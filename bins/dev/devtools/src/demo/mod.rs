@@ -8,6 +8,7 @@
 
 mod emergency;
 mod failovers;
+mod migrate;
 mod outcome;
 mod output;
 mod proxy;
@@ -28,9 +29,13 @@ use outcome::Outcome;
 pub(crate) fn run(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
     let programs = workspace.programs();
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
-    if options.restore {
+    if options.restore || options.migrate {
         return runtime.block_on(async {
-            let stack = until_interrupted(Box::pin(restore::run_demo(workspace))).await?;
+            let stack = if options.migrate {
+                until_interrupted(Box::pin(migrate::run_demo(workspace))).await?
+            } else {
+                until_interrupted(Box::pin(restore::run_demo(workspace))).await?
+            };
             finish(stack, workspace, options).await
         });
     }

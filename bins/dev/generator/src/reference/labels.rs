@@ -42,6 +42,10 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
         "bloodraven_state_transitions_total",
         &["namespace", "group", "site", "from", "to"],
     ),
+    ("bloodraven_standby", &["namespace", "group"]),
+    ("bloodraven_source_followed", &["namespace", "group"]),
+    ("bloodraven_source_lag_seconds", &["namespace", "group"]),
+    ("bloodraven_source_info", &["namespace", "group", "address"]),
     ("bloodraven_without_writable_site_seconds", &["namespace", "group"]),
     ("bloodraven_writable_sites", &["namespace", "group"]),
 ];

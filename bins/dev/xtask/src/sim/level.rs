@@ -24,7 +24,7 @@ struct Campaign {
     distinct_outcomes: usize,
 }
 
-const CAMPAIGNS: [Campaign; 6] = [
+const CAMPAIGNS: [Campaign; 7] = [
     Campaign {
         kind: "planned",
         seeds: 20_000,
@@ -61,13 +61,21 @@ const CAMPAIGNS: [Campaign; 6] = [
         outcome_shares: &[("restored, 1 writer", 50), ("given back, 1 writer", 2)],
         distinct_outcomes: 3,
     },
+    Campaign {
+        kind: "standby",
+        seeds: 2_000,
+        outcome_shares: &[("proven, 1 writer", 35), ("forced, 1 writer", 25)],
+        distinct_outcomes: 2,
+    },
 ];
 
 /// The seeds of each kind in a run without long tests.
 const QUICK_SEEDS: &str = "0..20";
 
 /// Mutants that allow two writers, each with the invariant that must detect it. They run in every part.
-const TWO_WRITER_MUTANTS: [(&str, &str); 5] = [
+const TWO_WRITER_MUTANTS: [(&str, &str); 7] = [
+    ("SourceTakenForReadOnly", "OneWriter"),
+    ("FormerPrimaryTakenForFenced", "OneWriter"),
     ("LeaseWaitSkipped", "ValidProof"),
     ("GuardMissing", "Permitted"),
     ("GrantNotSent", "LeaseExpiry"),

@@ -10,7 +10,7 @@ use bloodraven_tasks::{LongTests, Workspace};
 use super::level::{Selection, needs_servers, test_targets};
 
 /// The tests that always run: one for each job that the README names.
-const QUICK: [&str; 13] = [
+const QUICK: [&str; 14] = [
     "planned::failover_and_failback_under_load",
     "plugin::a_run_is_followed_or_cancelled",
     "cache::takeovers::valkey_keeps_every_session",
@@ -23,6 +23,7 @@ const QUICK: [&str; 13] = [
     "verify::a_difference_makes_the_site_unfit",
     "backup::in_place::a_restore_keeps_the_configuration_and_can_be_undone",
     "backup::tables::a_table_is_restored_and_swapped_in",
+    "standby::migration::a_plain_server_moves_into_a_group",
     "failovers::browser_follows_failovers",
 ];
 

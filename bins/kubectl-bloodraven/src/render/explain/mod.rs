@@ -7,6 +7,7 @@ use std::time::Duration;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
+use bloodraven_failover::standby;
 use bloodraven_failover::status::readiness::{is_failing_over, reason};
 use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
@@ -68,6 +69,7 @@ pub(crate) fn explanation(
         text.append(restore);
         return (text, Vec::new());
     }
+    text.append(describe_standby(group).unwrap_or_default());
     let blocked = describe_blocked_primary(group);
     let can_commit = blocked.is_none();
     text.append(blocked.unwrap_or_default());
@@ -143,6 +145,22 @@ fn describe_controllers(group: &Group, liveness: &Liveness, now: Timestamp) -> R
     };
     let why = "no pod renews the leader Lease, and a failover that needs the controller waits for it";
     Report::block(&absent, why, None, "check the controller's pods and their logs").with_blank_line()
+}
+
+/// Describes why a standby accepts no writes, and what keeps it from following its source.
+fn describe_standby(group: &Group) -> Option<Report> {
+    let following = standby::summary::following(group).filter(|_| standby::is_standby(group))?;
+    let state = format!(
+        "the group is a standby, so no site accepts writes ({})",
+        following.reason
+    );
+    let cutover = standby::status(group).and_then(|status| status.cutover.as_ref());
+    let cutover = cutover.map(|cutover| format!("latest cutover: {}: {}", cutover.state, cutover.message));
+    let next = format!(
+        "to see what a cutover would do, run: kubectl bloodraven cutover {} --dry-run",
+        group.key.name
+    );
+    Some(Report::block(&state, &following.message, cutover.as_deref(), &next).with_blank_line())
 }
 
 /// Describes a primary that is writable, and still fails applications.
@@ -297,7 +315,7 @@ fn describe_write_outage(group: &Group, liveness: &Liveness, now: Timestamp) -> 
         .any(|site| is_writable(site) || is_reachable_primary(site) || is_just_promoted(site));
     // A hold has its own instructions, and no failover starts while it is in effect.
     let held = automation_hold::active_hold(group).is_some();
-    if emergency || planned || has_writer || held || group.status.sites.is_empty() {
+    if emergency || planned || has_writer || held || group.status.sites.is_empty() || standby::is_standby(group) {
         return Report::default();
     }
     let ready = group

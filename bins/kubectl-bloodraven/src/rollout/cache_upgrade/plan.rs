@@ -135,7 +135,8 @@ fn replicas_step(group: &Group, members: &[Member], restarted: &[CacheSiteStatus
 
 /// Why MySQL needs the claim to be free. An emergency failover does not wait for that.
 fn mysql_problem(group: &Group) -> Option<&'static str> {
-    let has_writer = group.status.sites.iter().any(|site| site.state == SiteState::Writable);
+    let has_writer = group.status.sites.iter().any(|site| site.state == SiteState::Writable)
+        || bloodraven_failover::standby::is_standby(group);
     if group.annotation(TERMINATING_PRIMARY).is_some() {
         Some("the MySQL primary's pod is terminating")
     } else if !has_writer

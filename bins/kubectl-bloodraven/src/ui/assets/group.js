@@ -25,6 +25,7 @@ export function groupPage(group, { path, scope, isLive }) {
       h("div", {},
         h("div.headline", {}, h("h1", {}, name), h("span", { id: "health", role: "status" }, badge(group.health))),
         h("p.muted.clamped", {}, group.health.detail),
+        group.source && h("p.clamped", { id: "source" }, `Standby of ${group.source}`),
         h("p.clamped", { id: "readiness" }, readiness(group.failover), h("span.muted", {}, ` · ${group.failover.detail}`))),
       actions(group, isLive)),
     isTroubled && explanation(group),

@@ -561,6 +561,73 @@ spec:
                 x-kubernetes-validations:
                 - message: at least two sites must have the role PrimaryCandidate
                   rule: self.filter(site, site.role == 'PrimaryCandidate').size() >= 2
+              source:
+                description: |-
+                  Makes the group a standby: no site accepts writes, and one replicates from this server. Adding it to a running group
+                  stops that group's writes. Only `kubectl bloodraven cutover` ends that; removing this field does not.
+                properties:
+                  allowNewerSeries:
+                    description: >-
+                      Whether to follow a source of a newer release series, which MySQL does not
+                      support. It is the way back from an upgrade.
+                    type: boolean
+                  generation:
+                    default: 1
+                    description: >-
+                      A cutover ends this generation, and the group ignores `source` from then on.
+                      Raise it to make the group a standby again.
+                    format: int64
+                    maximum: 1000000
+                    minimum: 1
+                    type: integer
+                  host:
+                    description: >-
+                      The source's name or address, as the servers and the controllers reach it. It
+                      must always lead to the source's primary.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  port:
+                    default: 3306
+                    description: The source's port.
+                    format: int32
+                    maximum: 65535
+                    minimum: 1
+                    type: integer
+                  secretName:
+                    description: |-
+                      The Secret with the keys `username` and `password` of an account on the source, and `ca.crt` if `tls.mode` verifies. It
+                      needs the label `bloodraven.shipstream.io/credentials-for=<group>`.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  tls:
+                    default:
+                      mode: required
+                    description: TLS settings for the connections to the source.
+                    properties:
+                      caFile:
+                        description: >-
+                          The path at which every server has the Secret's `ca.crt`, for the two modes
+                          that verify.
+                        type: string
+                      mode:
+                        default: required
+                        description: The required level of encryption and verification.
+                        enum:
+                        - disabled
+                        - required
+                        - verify-ca
+                        - verify-identity
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: caFile is needed to verify the source
+                      rule: self.mode in ['disabled', 'required'] || has(self.caFile)
+                required:
+                - host
+                - secretName
+                type: object
               splitBrainPolicy:
                 default:
                   sitePriorities: []
@@ -614,6 +681,8 @@ spec:
                 self.semiSync.waitCount
             - message: every PrimaryCandidate needs lbIP when dns is set
               rule: "!has(self.dns) || self.sites.all(site, site.role != 'PrimaryCandidate' || has(site.lbIP))"
+            - message: source needs the write lease, because the sidecars keep a standby read-only
+              rule: "!has(self.source) || self.writeLease.enabled"
           status:
             description: The observed state of the group.
             properties:
@@ -3047,6 +3116,164 @@ spec:
                   - state
                   type: object
                 type: array
+              source:
+                description: >-
+                  The relation to `spec.source`. While the group follows it, `activeSite` is the
+                  head, which is read-only.
+                properties:
+                  address:
+                    description: The source's host and port.
+                    type: string
+                  cutover:
+                    description: The latest cutover.
+                    properties:
+                      awaitsSource:
+                        description: Whether it waits for nothing but the source to become read-only.
+                        type: boolean
+                      forced:
+                        description: >-
+                          Whether it went ahead without proof that the source had stopped and had no more
+                          transactions.
+                        type: boolean
+                      id:
+                        description: The ID of its request.
+                        type: string
+                      lostGtid:
+                        description: >-
+                          The transactions that the source or another site was seen to have, and the head
+                          lacked.
+                        type: string
+                      message:
+                        description: What it waits for, or its result.
+                        type: string
+                      startTime:
+                        description: When the topology manager first saw the request.
+                        format: date-time
+                        type: string
+                      state:
+                        description: How far it has come.
+                        enum:
+                        - Waiting
+                        - Succeeded
+                        - Failed
+                        type: string
+                    required:
+                    - id
+                    - message
+                    - startTime
+                    - state
+                    type: object
+                  cutoverDryRun:
+                    description: The latest dry run of a cutover.
+                    properties:
+                      awaitsSource:
+                        description: Whether it waits for nothing but the source to become read-only.
+                        type: boolean
+                      forced:
+                        description: >-
+                          Whether it went ahead without proof that the source had stopped and had no more
+                          transactions.
+                        type: boolean
+                      id:
+                        description: The ID of its request.
+                        type: string
+                      lostGtid:
+                        description: >-
+                          The transactions that the source or another site was seen to have, and the head
+                          lacked.
+                        type: string
+                      message:
+                        description: What it waits for, or its result.
+                        type: string
+                      startTime:
+                        description: When the topology manager first saw the request.
+                        format: date-time
+                        type: string
+                      state:
+                        description: How far it has come.
+                        enum:
+                        - Waiting
+                        - Succeeded
+                        - Failed
+                        type: string
+                    required:
+                    - id
+                    - message
+                    - startTime
+                    - state
+                    type: object
+                  discardedGtid:
+                    description: >-
+                      The head's transactions that their own server has lost. They count as errant
+                      even once it has used their GTIDs again.
+                    type: string
+                  generation:
+                    description: The generation of `spec.source` that this describes.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  gtidExecuted:
+                    description: Its transactions at that time.
+                    type: string
+                  harmlessGtid:
+                    description: The head's transactions that the source lacks, but that change no data.
+                    type: string
+                  lastSeen:
+                    description: That time.
+                    format: date-time
+                    type: string
+                  message:
+                    description: The details, and the way out of a problem.
+                    type: string
+                  missingTransactions:
+                    description: How many of those transactions the head had not applied.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  secondsBehindSource:
+                    description: The head's lag, while it follows.
+                    format: int64
+                    minimum: 0
+                    type: integer
+                  serverUUID:
+                    description: The server that last responded at that address.
+                    format: uuid
+                    type: string
+                  state:
+                    description: The relation to the source.
+                    enum:
+                    - Following
+                    - Connecting
+                    - NeedsSeed
+                    - Unreachable
+                    - LoginRejected
+                    - Unsuitable
+                    - NewerSeries
+                    - TransactionsPurged
+                    - SourceBehind
+                    - Diverged
+                    - ReplicationFailed
+                    - NoHead
+                    - SourceRemoved
+                    - CutOver
+                    type: string
+                  writesStopped:
+                    description: The proof that no site accepts writes any more.
+                    properties:
+                      formerPrimary:
+                        description: The last holder of the write lease. Absent if the group never had a primary.
+                        type: string
+                      gtidExecuted:
+                        description: >-
+                          That server's transactions behind its fence. Absent until it responds and has
+                          no prepared XA transaction.
+                        type: string
+                    type: object
+                required:
+                - address
+                - generation
+                - state
+                type: object
               spareAckers:
                 description: >-
                   The acknowledgers that a planned failover last chose to attach to its target

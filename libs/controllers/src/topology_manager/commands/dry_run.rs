@@ -7,6 +7,7 @@ use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Grant, ProbeResults};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
+use bloodraven_failover::standby;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
@@ -38,6 +39,18 @@ pub async fn dry_run<P: Ports, K: Sidecars, B: Bus>(
     };
     let request = &asked.request;
     let target = &request.target;
+    if standby::is_standby(group) {
+        return DryRun {
+            request: asked.to_string(),
+            target_site: target.clone(),
+            source_site: standby::head(group).cloned(),
+            time: ctx.clock.now().whole_seconds(),
+            target_lag_milliseconds: None,
+            missing_transactions: None,
+            security_warnings: Vec::new(),
+            findings: planned::preview(group, request, ctx.clock.now()).into_iter().collect(),
+        };
+    }
     let answers = probe::probe_sites(ctx, group, &[]).await;
     // As for a real request, a fence left by an earlier run counts as resolved once a live probe of its server shows
     // that.

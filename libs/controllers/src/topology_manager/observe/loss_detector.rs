@@ -17,6 +17,7 @@ use bloodraven_failover::health::last_working::LastWorking;
 use bloodraven_failover::health::renewals::LastRenewal;
 use bloodraven_failover::health::without_writer::{self, WriteOutage};
 use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, GroupStore, Ports};
 use bloodraven_types::GroupKey;
@@ -148,6 +149,15 @@ impl<P: Ports, B: Bus> LossDetector<P, B> {
         }
         if let Some(time) = last_reassert(group).filter(|time| self.reassert.0 != Some(*time)) {
             self.reassert = (Some(time), Some(now));
+        }
+        if standby::is_standby(group) {
+            let sight = standby::head::derive_state(group, detectors);
+            self.latest_probes.record_primary_state(&group.key, &sight);
+            self.without = WriteOutage::default();
+            if let PrimaryState::Present(head) = &sight {
+                self.handle_present(group, detectors, head.clone()).await;
+            }
+            return sight;
         }
         let healthy = derive_primary_state(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::binary_logs;
+use bloodraven_failover::standby;
 use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, GroupStore, Ports, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::latest::{Group, SidecarReport};
@@ -127,10 +128,22 @@ impl SidecarState {
         let (problem, end) = if let Some(answer) = answer.filter(|_| group.spec.write_lease.enabled) {
             match answer {
                 Ok(SidecarReport {
-                    status,
+                    mut status,
                     unfenced_shutdown,
                     ..
                 }) => {
+                    if standby::is_standby(group) {
+                        match status
+                            .problems
+                            .iter()
+                            .position(|problem| problem == standby::SIDECAR_PROBLEM)
+                        {
+                            Some(expected) => drop(status.problems.remove(expected)),
+                            None => status
+                                .problems
+                                .push("it does not keep the standby read-only; upgrade it".to_owned()),
+                        }
+                    }
                     found.push(SiteChange::UnfencedShutdown(unfenced_shutdown.is_some()));
                     found.push(SiteChange::SavedTail(status.saved_tail));
                     let said = || format!("the sidecar of \"{name}\" is not ready: {}", status.problems.join("; "));

@@ -14,6 +14,7 @@ use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDet
 use bloodraven_failover::health::readers::Readers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::replica::ConvergenceResult;
+use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
@@ -300,7 +301,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 self.fitness.record_probe(&group, name, answer, now, monotonic);
                 self.changes += u64::from(findings.generation.replace(generation) != Some(generation));
                 // The primary has no source to converge on.
-                if answer.serves_writes() {
+                if answer.serves_writes() || standby::is_head(&group, name) {
                     findings.set_convergence(None);
                 }
                 findings.probe = Some(look);

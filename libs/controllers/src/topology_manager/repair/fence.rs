@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
+use bloodraven_failover::standby;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ServerAddress};
 use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
@@ -57,6 +58,11 @@ pub async fn fence_foreign<P: Ports>(
     ctx.release_role_lock(session).await;
     let ended = kill_application_sessions(ctx, &address(&group, site)?).await;
     let role = group.site(site).map_or("", |site| site.role.as_str());
+    let role = if standby::is_standby(&group) {
+        "the group is a standby"
+    } else {
+        role
+    };
     let message = format!(
         "site \"{site}\" was writable but is not a primary candidate ({role}); fenced it and killed {ended}",
         ended = counted(ended, "session")
@@ -134,7 +140,7 @@ async fn ensure_not_a_candidate<P: Ports>(
         .spec
         .sites
         .iter()
-        .filter(|other| other.role != SiteRole::PrimaryCandidate)
+        .filter(|other| other.role != SiteRole::PrimaryCandidate || other.name == *site)
         .map(|other| &other.name)
         .collect();
     let (answers, lease) = futures::join!(

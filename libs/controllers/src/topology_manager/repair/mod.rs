@@ -15,6 +15,7 @@ pub mod reclone;
 pub(super) mod repairer;
 mod replicas;
 pub mod schedule;
+pub(super) mod standby;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
@@ -32,6 +33,7 @@ pub use reassert::reassert;
 use crate::common::lease::GrantError;
 use crate::common::role_lock::LockedSession;
 use crate::common::step_context::StepContext;
+use crate::common::writable::NotWritable;
 
 /// How long the claim lasts if the process that took it dies. Far longer than any repair step.
 const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(30);
@@ -67,6 +69,17 @@ pub enum Blocked {
 impl From<GrantError> for Blocked {
     fn from(error: GrantError) -> Self {
         Self::Other(error.to_string())
+    }
+}
+
+impl From<NotWritable<Self, Self>> for Blocked {
+    fn from(error: NotWritable<Self, Self>) -> Self {
+        match error {
+            NotWritable::Claim(blocked) | NotWritable::Gate(blocked) => blocked,
+            NotWritable::Guard(detail) | NotWritable::Changed(detail) => Self::Other(detail),
+            NotWritable::Lease(error) => error.into(),
+            NotWritable::Server(error) => error.into(),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::{Blocked, HeldClaim, take_claim_with_fallback};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
-use crate::common::writable::{MakeWritable, NotWritable, Progress};
+use crate::common::writable::{MakeWritable, Progress};
 
 /// Makes the recorded primary writable in a group that has no writable site, and returns that primary.
 ///
@@ -99,12 +99,7 @@ async fn make_writable<P: Ports>(
     if progress.is_sent {
         tracing::warn!(group = %locked.group.key, site = %named.site, by = ?named.evidence, "re-asserting fenced promoted primary");
     }
-    outcome.map_err(|error| match error {
-        NotWritable::Claim(blocked) | NotWritable::Gate(blocked) => blocked,
-        NotWritable::Guard(detail) | NotWritable::Changed(detail) => Blocked::Other(detail),
-        NotWritable::Lease(error) => error.into(),
-        NotWritable::Server(error) => error.into(),
-    })?;
+    outcome?;
     ctx.release_role_lock(locked.session).await;
     Ok(())
 }

@@ -5,6 +5,7 @@ use bloodraven_failover::durability;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::replica::ConvergenceResult;
+use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::enums::ConvergenceState;
@@ -133,7 +134,8 @@ async fn reconcile_semi_sync<P: Ports>(
     site: &SiteSpec,
     generation: &Generation,
 ) -> Option<Option<String>> {
-    if !durability::manages_semi_sync(group) {
+    // The replicas of a standby acknowledge already, so that commits can begin with the cutover.
+    if !durability::manages_semi_sync(group) || standby::is_head(group, &site.name) {
         return Some(None);
     }
     let _step = begin_convergence(ctx, group, site, generation)?;

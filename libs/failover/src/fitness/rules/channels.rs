@@ -7,6 +7,7 @@ use bloodraven_types::sql::quoted;
 
 use super::{Evidence, Server};
 use crate::names::format_name_list;
+use crate::standby;
 
 pub(crate) fn find_until_condition(channels: &[ChannelSettings]) -> Option<Evidence> {
     let condition = channels.iter().find_map(|channel| channel.until.as_deref())?;
@@ -52,12 +53,14 @@ fn default_channel<'a>(server: &Server<'a>) -> Option<&'a ChannelSettings> {
 pub(super) fn check_external_source(server: &Server<'_>) -> Option<Evidence> {
     let source = &default_channel(server)?.source;
     let is_site = |site: &SiteSpec| *source == format!("{}:{}", site.host, site.port);
-    (server.is_primary() && !server.group.spec.sites.iter().any(is_site)).then(|| {
-        Evidence::new(
-            format!("the site is the primary and also replicates from {source}, which a failover would stop"),
-            "remove the channel with STOP REPLICA; RESET REPLICA ALL",
-        )
-    })
+    (server.is_primary() && !standby::is_standby(server.group) && !server.group.spec.sites.iter().any(is_site)).then(
+        || {
+            Evidence::new(
+                format!("the site is the primary and also replicates from {source}, which a failover would stop"),
+                "remove the channel with STOP REPLICA; RESET REPLICA ALL",
+            )
+        },
+    )
 }
 
 pub(super) fn check_auto_position(server: &Server<'_>) -> Option<Evidence> {

@@ -15,6 +15,8 @@ pub struct HolderSettings {
     pub site: SiteName,
     /// Whether the site may be primary at all.
     pub is_candidate: bool,
+    /// Whether the group is a standby, in which no site may hold the lease.
+    pub is_standby: bool,
     /// How long a renewal is valid.
     pub duration: LeaseDuration,
     /// How often to renew, and to ask the peers.
@@ -139,7 +141,7 @@ pub enum FenceCause {
         /// The epoch of the lease.
         epoch: LeaseEpoch,
     },
-    /// The site is not a `PrimaryCandidate`.
+    /// The site is not a `PrimaryCandidate`, or the group is a standby.
     NoCandidate,
 }
 

@@ -332,10 +332,12 @@ impl Holder {
 
     fn run_due_actions(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
         self.assume_writable_if_granted();
-        if let ServerState::Writable { deadline, limit, .. } = self.standing
-            && now >= deadline
-        {
-            self.begin_fence(now, FenceCause::DeadlinePassed, limit);
+        if let ServerState::Writable { deadline, limit, .. } = self.standing {
+            if now >= deadline {
+                self.begin_fence(now, FenceCause::DeadlinePassed, limit);
+            } else if self.settings.is_standby {
+                self.begin_fence(now, FenceCause::NoCandidate, limit);
+            }
         }
         match &self.standing {
             ServerState::Fencing(_) => self.fence(now, actions),

@@ -31,6 +31,7 @@ use self::guard::Guard;
 use self::selftest::{DRY_RUN_INTERVAL, DRY_RUN_RETRY_INTERVAL, SelfTest};
 use self::semi_sync::SemiSyncWatch;
 use super::{Action, GuardTimeout, Holder, Input, PromiseRecord, Promises, ServerState, change};
+use crate::standby;
 
 /// How long a dry-run write of the lease may take.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -164,6 +165,7 @@ impl Sidecar {
     ) -> SidecarAnswer {
         let forgotten = match (request, self.longest_lease_duration()) {
             (SidecarRequest::Status, _) => Duration::ZERO,
+            _ if self.is_standby() => return SidecarAnswer::Refused(standby::SIDECAR_PROBLEM.to_owned()),
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, Some(longest)) => {
                 self.promises.assume_lost_record(now, longest)
             }
@@ -219,12 +221,18 @@ impl Sidecar {
         self.config.as_ref()?.semi_sync_in_force.filter(|_| !is_fencing)
     }
 
+    fn is_standby(&self) -> bool {
+        self.config.as_ref().is_some_and(|config| config.settings.is_standby)
+    }
+
     fn status(&self, now: MonotonicTime) -> SidecarStatus {
         let me = self.holder.as_ref().and_then(Holder::own_identity);
+        let mut problems = self.problems(now);
+        problems.extend(self.is_standby().then(|| standby::SIDECAR_PROBLEM.to_owned()));
         SidecarStatus {
             site: self.site.clone(),
             server_uuid: me.map(|me| me.server_uuid),
-            problems: self.problems(now),
+            problems,
             certificate_end: None,
             saved_tail: None,
         }

@@ -97,6 +97,6 @@ fn describe_fence_cause(cause: &FenceCause) -> &'static str {
     match cause {
         FenceCause::DeadlinePassed => "its write lease was not renewed in time",
         FenceCause::NotOurs { .. } => "it does not hold the write lease",
-        FenceCause::NoCandidate => "its site is not a PrimaryCandidate",
+        FenceCause::NoCandidate => "its site is not a PrimaryCandidate, or its group is a standby",
     }
 }

@@ -9,6 +9,7 @@ use bloodraven_types::{LeaseDuration, SiteName, SiteRole};
 
 use crate::durability;
 use crate::lease::HolderSettings;
+use crate::standby;
 
 /// The sidecar's settings, as of the last read of the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +42,7 @@ impl SiteSettings {
             settings: HolderSettings {
                 site: site.clone(),
                 is_candidate: role == SiteRole::PrimaryCandidate,
+                is_standby: standby::is_standby(group),
                 duration: LeaseDuration::from_duration(spec.lease_timeout.get()),
                 renew_interval: spec.peer_check_interval.get(),
                 semi_sync: group.spec.durability == Durability::SemiSync,

@@ -42,6 +42,10 @@ impl Reservation {
         (primary_server, primary): (ServerUuid, &GtidSet),
         answers: &ProbeResults,
     ) -> Self {
+        // The source of a standby would lack the empty transactions.
+        if crate::standby::is_standby(group) {
+            return Self::default();
+        }
         let gtids = held.only_from(server.as_uuid()).subtract(primary);
         // The long history of a server that came from elsewhere was never the group's, and a reset voids every position.
         let is_foreign = gtids.count() > MAX_GTIDS && primary.only_from(server.as_uuid()).is_empty();

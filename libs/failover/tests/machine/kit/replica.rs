@@ -161,6 +161,7 @@ impl Replica {
                 });
                 evidence.peers = Some(peers.collect());
             }
+            Read::Outside { .. } | Read::HasTables => panic!("only the plan of a head reads an outside source"),
             Read::Commits => panic!("only the primary's plan reads its own commits"),
         }
     }
@@ -184,7 +185,11 @@ impl Replica {
                 assert!(!std::mem::replace(&mut channel.io_running, true) && channel.sql_running)
             }
             Change::SetSource(..) => assert!(!channel.io_running && !channel.sql_running),
-            Change::SetDelay(_) | Change::SetTls(_) | Change::Detach | Change::RequireAcknowledgements(_) => {
+            Change::SetDelay(_)
+            | Change::SetTls(_)
+            | Change::Detach
+            | Change::RequireAcknowledgements(_)
+            | Change::FollowSource(..) => {
                 panic!("unexpected {change:?}")
             }
             Change::Acknowledge(_) | Change::StopWaiting => {}

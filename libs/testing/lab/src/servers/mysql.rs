@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::error::LabError;
 use crate::files;
-use crate::install::{ExtractedTree, Part, mysql_folders, run};
+use crate::install::{ExtractedTree, mysql_folders, run};
 use crate::options::{LabOptions, SiteOptions};
 use crate::ports::PortPlan;
 use crate::power;
@@ -27,7 +27,7 @@ pub(crate) fn plan(
 ) -> Result<(MysqlNode, ProcessSpec), LabError> {
     let name = ProcessName::mysql(&site.name);
     let dir = lab_dir.join(name.to_string());
-    let server_id = u32::try_from(index + 1).unwrap_or(u32::MAX);
+    let server_id = u32::try_from(index + if options.beside.is_some() { 101 } else { 1 }).unwrap_or(u32::MAX);
     let node = MysqlNode {
         site: site.name.clone(),
         role: site.role,
@@ -50,7 +50,7 @@ pub(crate) fn plan(
         let reason = format!("{} is too long for a Unix socket", node.socket.display());
         return Err(LabError::Option { option: "name", reason });
     }
-    let tree = ExtractedTree::of(Part::Mysql)?;
+    let tree = ExtractedTree::of_mysql(options.series)?;
     let mut command = tree.command("usr/sbin/mysqld")?;
     if let Some(script) = &options.mysqld_wrapper {
         command = ["/bin/sh", "-ec", script, "wrapper"].map(str::to_owned).into();
@@ -110,8 +110,8 @@ fn load_keyring(tree: &ExtractedTree, node: &MysqlNode, command: &mut Vec<String
 }
 
 /// Writes [`crate::Lab::mysqld_script`]. The lab's directory gets only a link, because tmpfs is often mounted with `noexec`.
-pub(crate) fn write_script(lab_dir: &Path) -> Result<(), LabError> {
-    let tree = ExtractedTree::of(Part::Mysql)?;
+pub(crate) fn write_script(lab_dir: &Path, options: &LabOptions) -> Result<(), LabError> {
+    let tree = ExtractedTree::of_mysql(options.series)?;
     let quote = |word: &str| format!(" '{}'", word.replace('\'', r"'\''"));
     let mut words = Vec::from_iter(tree.command("usr/sbin/mysqld")?.iter().map(|word| quote(word)));
     // As the program itself does, the script looks for a manifest beside the path by which it was started.

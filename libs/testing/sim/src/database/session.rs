@@ -12,6 +12,7 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
+use bloodraven_types::latest::SourceSpec;
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::tls::ChannelTls;
 
@@ -497,6 +498,14 @@ impl RoleStatements for SimSession {
 
     async fn enable_offline_mode(&mut self) -> Result<(), DatabaseError> {
         self.execute(Statement::EnableOfflineMode).await
+    }
+
+    async fn follow_source(&mut self, source: &SourceSpec, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        let source = ReplicationSource {
+            host: source.host.clone(),
+            port: source.port,
+        };
+        self.execute(Statement::FollowSource(source, expendable.clone())).await
     }
 
     async fn clone_from_outside(&mut self, donor: &OutsideDonor) -> Result<(), DatabaseError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::active_reclone;
 use bloodraven_failover::restore::deferred;
+use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::latest::Group;
@@ -91,6 +92,10 @@ impl WorldState {
         self.check_revision(before, last, next);
         if last.is_some_and(|last| last.revision == next.revision) {
             self.check_annotations(before, after, next);
+            return;
+        }
+        // The head of a standby moves in one write.
+        if last.is_none() && next.phase == Phase::Succeeded && standby::is_head(after, &next.target_site) {
             return;
         }
         self.check_phase(last, next);
@@ -375,7 +380,9 @@ impl WorldState {
             deferred::remove(&mut advanced, &ended.site);
         }
         let advances = active_reclone(before).is_some() && advanced == after.status;
-        let own = enlists || advances || of_repair(before) || claim::holder(before) == Claim::Free;
+        // A standby's annotation and `status.source` need no claim.
+        let follows = standby::is_standby(after) && before.status == after.status;
+        let own = enlists || advances || follows || of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
             self.record_violation(
                 Invariant::OneClaim,

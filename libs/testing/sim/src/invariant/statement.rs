@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::{deadlines, durability, emergency, restore};
+use bloodraven_failover::{deadlines, durability, emergency, restore, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -161,6 +161,8 @@ impl WorldState {
         let primary = group.status.active_site.as_ref().filter(|primary| *primary != site);
         let is_enlisted = primary.is_some_and(|primary| durability::needs_acker_despite_claim(group, primary));
         match kind {
+            Kind::FollowSource => unclaimed && standby::is_head(group, site),
+            Kind::StopReplica | Kind::ResetReplicaAll if repaired && standby::is_head(group, site) => true,
             Kind::StopReceiver | Kind::StartReceiver | Kind::ReceiveFrom if is_enlisted => true,
             Kind::SetSuperReadOnly | Kind::FenceUnacknowledged => {
                 at_source(Phase::Fencing) || at_target(Phase::RollingBack) || repaired

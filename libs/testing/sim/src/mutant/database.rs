@@ -1,6 +1,7 @@
 //! Mutants between a process and a server: skipped statements and falsified responses.
 #![expect(clippy::wildcard_enum_match_arm, reason = "a mutant changes only one case")]
 
+use bloodraven_failover::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Channel, DatabaseError, RoleLockAcquired, ServerObservation};
 use bloodraven_types::enums::EmergencyPhase;
@@ -9,7 +10,7 @@ use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
 
 use super::Mutant;
 use crate::database::STATEMENT_TIMEOUT;
-use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER, RESTORE};
+use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER, RESTORE, TOPOLOGY_MANAGER};
 use crate::scenario::ScenarioKind;
 use crate::statement::{Kind, Response, Statement, refused};
 use crate::world::WorldState;
@@ -118,6 +119,9 @@ impl WorldState {
             Mutant::SourceTakenForFenced if who == PROBER && former == Some(site) => mark_read_only(&mut seen),
             Mutant::ToldLossBelieved if who == PROBER && self.is_to_be_revoked() => mark_read_only(&mut seen),
             Mutant::RestoreFenceAssumed if who == RESTORE => mark_read_only(&mut seen),
+            Mutant::FormerPrimaryTakenForFenced if who == TOPOLOGY_MANAGER && standby::is_standby(self.api.group()) => {
+                mark_read_only(&mut seen);
+            }
             Mutant::OneFlagTakenForFence => seen.read_only |= seen.super_read_only,
             Mutant::RestartedAckerHeard => {
                 for channel in &mut seen.channels {

@@ -117,6 +117,10 @@ mutants! {
     RestoreReusesGtids "a restore does not reserve the GTIDs that it discards",
     RestoreGivenUp "a restore ends with an error after it has discarded data",
     RestoreClaimKept "a complete restore does not release the claim",
+    SourceTakenForReadOnly "a cutover takes its source for read-only",
+    CutoverBeforeCatchUp "a cutover takes the head for caught up with its source",
+    FormerPrimaryTakenForFenced "a new standby reports that its writes have stopped before they have",
+    SourceNotCompared "the head is connected to a source that lacks some of its transactions",
 }
 
 impl fmt::Display for Mutant {

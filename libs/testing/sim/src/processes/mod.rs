@@ -110,7 +110,7 @@ impl Processes {
 
     /// Adds a sidecar and a guard for every server.
     fn add_sidecars(&mut self, world: &World) {
-        let sites: Vec<SiteName> = world.state().servers.keys().cloned().collect();
+        let sites: Vec<SiteName> = world.group().spec.sites.iter().map(|site| site.name.clone()).collect();
         world.state().start_guards();
         for site in sites {
             let role = self.process_context(sidecar_of(&site));

@@ -384,7 +384,7 @@ impl WorldState {
             self.thaw(site.as_str());
             self.change_channels(site.as_str(), |channel| {
                 channel.sql_error = None;
-                channel.io_error = None;
+                channel.io_error.take_if(|_| !channel.connects_once);
             });
         }
         self.clear_cache_faults();

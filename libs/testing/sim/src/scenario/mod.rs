@@ -16,6 +16,7 @@ mod run;
 mod script;
 mod service;
 mod shrink;
+mod standby;
 mod trace;
 
 pub use disturbance::{

@@ -10,6 +10,7 @@ use super::disturbance::StartTime;
 use super::lease::LEASE_FAULT_WINDOW_END;
 use super::restore::{BACKUP_AT, RESTORE_AT, RESTORE_TIMEOUT};
 use super::script::{FAULT_WINDOW_END, REQUEST_AT, ScenarioKind, Script};
+use super::standby;
 use crate::fixture::{WorldBuilder, sidecar_spec};
 use crate::invariant::{COMPLETION_TIMEOUT, Expectation, Invariant, LEASE_RECOVERY_TIMEOUT, Violation};
 use crate::journal::Journal;
@@ -65,13 +66,19 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
         Plan {
             client_pause: Some(match script.kind {
                 ScenarioKind::Planned | ScenarioKind::Cache => Duration::from_millis(5)..=Duration::from_millis(60),
-                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service | ScenarioKind::Restore => {
-                    Duration::from_millis(20)..=Duration::from_millis(150)
-                }
+                ScenarioKind::Lease
+                | ScenarioKind::SemiSync
+                | ScenarioKind::Service
+                | ScenarioKind::Restore
+                | ScenarioKind::Standby => Duration::from_millis(20)..=Duration::from_millis(150),
             }),
             writes_at_full_rate: matches!(
                 script.kind,
-                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service | ScenarioKind::Restore
+                ScenarioKind::Lease
+                    | ScenarioKind::SemiSync
+                    | ScenarioKind::Service
+                    | ScenarioKind::Restore
+                    | ScenarioKind::Standby
             ),
             converges: true,
             restores: script.kind == ScenarioKind::Restore,
@@ -81,6 +88,10 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
     let driver = async {
         match script.kind {
             ScenarioKind::Planned | ScenarioKind::Cache => drive_planned_scenario(&world, script).await,
+            ScenarioKind::Standby => {
+                standby::drive(&world, script).await;
+                await_writer(&world).await;
+            }
             ScenarioKind::Restore => drive_restore_scenario(&world, script).await,
             ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => {
                 drive_lease_scenario(&world, script).await
@@ -98,7 +109,9 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
     };
     match script.kind {
         ScenarioKind::Planned => world.check_simulation_end(expectation),
-        ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => world.check_lease_scenario_end(),
+        ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service | ScenarioKind::Standby => {
+            world.check_lease_scenario_end()
+        }
         ScenarioKind::Restore => {
             world.state().check_restore_end(script.is_quiet());
             world.check_lease_scenario_end();
@@ -113,6 +126,7 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
         ScenarioKind::Planned => outcome_of(&state),
         ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => summarize_lease_outcome(&state),
         ScenarioKind::Restore => format!("{}, {}", state.summarize_restore(), summarize_lease_outcome(&state)),
+        ScenarioKind::Standby => format!("{}, {}", standby::summarize(&state), summarize_lease_outcome(&state)),
         ScenarioKind::Cache => format!("{} {}", outcome_of(&state), sessions_of(&state)),
     };
     SimulationResult {
@@ -147,6 +161,9 @@ fn build_world(script: &Script, run_options: RunOptions) -> World {
     }
     let world = setting.build();
     let mut state = world.state();
+    if script.kind == ScenarioKind::Standby {
+        standby::add_outside_server(&mut state);
+    }
     if !run_options.journal {
         state.journal = Journal::disabled();
     }
@@ -237,6 +254,11 @@ async fn drive_lease_scenario(world: &World, script: &Script) {
     if !script.has_permanent_faults {
         world.state().clear_all_faults();
     }
+    await_writer(world).await;
+}
+
+/// Waits until one site has accepted writes for a while.
+async fn await_writer(world: &World) {
     let end = world.time.now() + LEASE_RECOVERY_TIMEOUT;
     let mut since = None;
     while world.time.now() < end {

@@ -41,6 +41,8 @@ pub enum ScenarioKind {
     Service,
     /// A restore that replaces the data of every site.
     Restore,
+    /// The primary moves to a server outside the group, which then follows that server until its cutover.
+    Standby,
 }
 
 /// The configuration and faults of one simulation.
@@ -102,13 +104,14 @@ const PHASES: [Phase; 7] = [
 
 impl ScenarioKind {
     /// All kinds.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Planned,
         Self::Lease,
         Self::SemiSync,
         Self::Cache,
         Self::Service,
         Self::Restore,
+        Self::Standby,
     ];
 
     /// The kind's name on the command line.
@@ -120,6 +123,7 @@ impl ScenarioKind {
             Self::Cache => "cache",
             Self::Service => "service",
             Self::Restore => "restore",
+            Self::Standby => "standby",
         }
     }
 }
@@ -136,6 +140,8 @@ impl Mutant {
                 | Self::ToldLossBelieved
         ) {
             ScenarioKind::Service
+        } else if self >= Self::SourceTakenForReadOnly {
+            ScenarioKind::Standby
         } else if self >= Self::RestoreWithoutLock {
             ScenarioKind::Restore
         } else if self <= Self::SilentCacheTakenForGone {
@@ -160,6 +166,7 @@ impl Script {
             ScenarioKind::Cache => Self::for_cache(seed),
             ScenarioKind::Service => Self::for_availability(seed),
             ScenarioKind::Restore => Self::for_restore(seed),
+            ScenarioKind::Standby => Self::for_standby(seed),
         }
     }
 

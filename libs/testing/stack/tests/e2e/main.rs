@@ -24,6 +24,7 @@ mod replicas;
 mod shared_cluster;
 mod sizes;
 mod sql;
+mod standby;
 mod support;
 mod tls;
 mod topology;

@@ -203,7 +203,7 @@ impl Steps<'_> {
 }
 
 /// Runs the manual's `helm upgrade`, without a rollout.
-fn upgrade_group(manual: &Manual<'_>) -> anyhow::Result<String> {
+pub(super) fn upgrade_group(manual: &Manual<'_>) -> anyhow::Result<String> {
     manual.run_block(SETTING, 0, "")
 }
 

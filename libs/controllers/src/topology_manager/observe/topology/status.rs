@@ -6,6 +6,7 @@ use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::topology;
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::repair::{reclone, rejoin, tail};
+use bloodraven_failover::standby;
 use bloodraven_failover::status::readiness;
 use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
@@ -45,6 +46,10 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         (self.report)(&group.key, Report::InFlight("planned", planned));
         (self.report)(&group.key, Report::InFlight("emergency", emergency));
         (self.report)(&group.key, Report::Held(claim::active_hold(group).is_some()));
+        (self.report)(
+            &group.key,
+            Report::Standby(standby::is_standby(group), standby::status(group)),
+        );
     }
 
     /// Reports the sites' metrics and passes their status to the task that writes it.
@@ -63,7 +68,8 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         let can_commit = |site: &SiteStatus| {
             site.state == SiteState::Writable && !fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
         };
-        self.can_commit = update.sites.iter().any(can_commit);
+        // A standby is not meant to.
+        self.can_commit = update.sites.iter().any(can_commit) || standby::is_standby(group);
         if self.can_commit {
             self.written_at = now;
         }
@@ -94,6 +100,9 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             Availability::Unknown => return None,
             Availability::Blocked(state) => return Some(state),
             Availability::Complete => {}
+        }
+        if standby::is_standby(group) {
+            return Some(standby::summary::forecast(group));
         }
         let primary = match &*self.primary_sight.borrow() {
             PrimaryState::Present(primary) => primary.clone(),

@@ -1,0 +1,231 @@
+//! Makes the head of a standby replicate from the outside source, if both have one history.
+//!
+//! The source's address can lead to another server at any time, and MySQL would merge that server's history with the head's.
+//! So the channel neither retries nor stores its account, and every connection follows a comparison.
+
+use std::time::Duration;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::Timestamp;
+use bloodraven_types::latest::{SourceSpec, SourceState};
+use bloodraven_types::observation::Channel;
+
+use crate::repair::evidence::is_relay_log_unreadable;
+use crate::replica::changes::Change;
+use crate::replica::desired::Desired;
+use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, Read};
+use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
+use crate::standby::record::Followed;
+use crate::standby::{self, Finding, SourceView};
+use crate::view::ServerView;
+
+/// The longest backoff between connections. Each follows a login to the source, so most of them succeed.
+const CONNECT_MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// A receiver that hears nothing for this long is stopped, before its timeout makes it connect again.
+const MAX_SILENCE_MS: u64 = 3_000;
+
+/// One pass over the head.
+#[derive(Clone, Debug, Default)]
+pub struct Follow(Stage);
+
+#[derive(Clone, Debug, Default)]
+enum Stage {
+    #[default]
+    Compare,
+    /// The role lock is held, and the receiver is stopped. With the error of its previous connection.
+    Connect(Option<String>),
+}
+
+impl Plan for Follow {
+    type Output = Followed;
+
+    fn next(&self, desired: &Desired<'_>, evidence: &Evidence, _: Timestamp) -> Decision<Self> {
+        let is_connecting = matches!(self.0, Stage::Connect(_));
+        let (head, (followed, spec)) = (evidence.server()?, compare(desired, evidence, is_connecting)?);
+        let report = |state, message: String| Followed {
+            finding: Finding::new(state, message),
+            ..followed.clone()
+        };
+        if head.is_writable() {
+            return Actions::NONE.done(report(SourceState::Connecting, "the head is being fenced".to_owned()));
+        }
+        let channel = head.channels.first();
+        let Some((spec, source)) = spec.zip(followed.source.as_deref()) else {
+            return hold(desired, evidence, followed);
+        };
+        if let Stage::Connect(error) = &self.0 {
+            let actions = connect(head, spec, source, evidence)?;
+            return actions.done(match error {
+                Some(error) => report(
+                    SourceState::ReplicationFailed,
+                    format!("the head cannot replicate from the source: {error}"),
+                ),
+                None => report(
+                    SourceState::Connecting,
+                    "the head is connecting to the source".to_owned(),
+                ),
+            });
+        }
+        let own = channel.filter(|channel| (&channel.source_host, channel.source_port) == (&spec.host, spec.port));
+        let is_connected =
+            own.is_some_and(|channel| channel.io_running && channel.source_uuid == Some(source.server_uuid));
+        if is_connected && head.is_applying() {
+            return Actions::NONE.done(followed);
+        }
+        if let Some(reason) = evidence.reason_to_skip(desired)? {
+            return Actions::NONE.done(report(SourceState::ReplicationFailed, reason));
+        }
+        let is_unreadable = channel.is_some_and(is_relay_log_unreadable);
+        if let Some(channel) = channel.filter(|channel| !channel.sql_running && !is_unreadable) {
+            let actions = start_applier(channel, evidence)?;
+            return actions.done(match &channel.sql_error {
+                Some(error) => report(
+                    SourceState::ReplicationFailed,
+                    format!("the head's applier stops with an error: {error}"),
+                ),
+                None => report(SourceState::Connecting, "the head's applier is starting".to_owned()),
+            });
+        }
+        if own.is_some() && evidence.is_receiver_paused.ok_or(Read::IsReceiverPaused)? {
+            let message = "the head's receiver is stopped until its applier has freed space on the volume";
+            return Actions::NONE.done(report(SourceState::ReplicationFailed, message.to_owned()));
+        }
+        // A restart leaves the channel without an account, and a connection that has worked is no sign of a problem.
+        let has_failed = |channel: &&Channel| {
+            channel.source_uuid != Some(source.server_uuid) || followed_before(desired) != Some(SourceState::Following)
+        };
+        let error = own.filter(has_failed).and_then(|channel| channel.io_error.clone());
+        let error = error.filter(|error| !error.contains("(empty) username"));
+        if own.is_some() && (evidence.is_connecting()? || !evidence.may_restart(CONNECT_MAX_BACKOFF)?) {
+            return Actions::NONE.done(match error {
+                Some(error) => report(
+                    SourceState::ReplicationFailed,
+                    format!("the head cannot replicate from the source: {error}"),
+                ),
+                None => report(
+                    SourceState::Connecting,
+                    "the head is connecting to the source".to_owned(),
+                ),
+            });
+        }
+        Actions::of(Locking::Plain)
+            .and_if(channel.is_some(), Change::StopReceiver)
+            .then(Self(Stage::Connect(error)))
+    }
+}
+
+fn followed_before(desired: &Desired<'_>) -> Option<SourceState> {
+    standby::status(desired.group).map(|status| status.state)
+}
+
+/// Compares the head with the source. Returns the source's settings if the head may replicate from it.
+fn compare<'a>(
+    desired: &Desired<'a>,
+    evidence: &Evidence,
+    anew: bool,
+) -> Result<(Followed, Option<&'a SourceSpec>), Read> {
+    let (group, head) = (desired.group, evidence.server()?);
+    let mut followed = Followed {
+        head: Some(Box::new(head.clone())),
+        ..Finding::new(
+            SourceState::SourceRemoved,
+            format!("spec.source was removed; restore it, or {}", accept_loss(desired)),
+        )
+        .into()
+    };
+    let Some(spec) = standby::source_spec(group) else {
+        return Ok((followed, None));
+    };
+    let source = match evidence.outside.as_ref().ok_or(Read::Outside { anew })? {
+        Ok(source) => source,
+        Err(finding) => {
+            followed.finding = finding.clone();
+            return Ok((followed, None));
+        }
+    };
+    let mut errant = source.errant(group, head);
+    let proof = || Read::HasNoDataChanges {
+        server: head.server_uuid,
+        errant: errant.clone(),
+    };
+    if !errant.is_empty()
+        && head.executed.contains(&errant)
+        && errant.intersect(&source.logged).is_empty()
+        && evidence.has_no_data_changes.ok_or_else(proof)?
+    {
+        followed.harmless = std::mem::take(&mut errant);
+    }
+    let mut obstacle = standby::compare(group, head, source, &errant);
+    // The source's binary logs lack whatever predates its GTIDs, and its account may see no tables.
+    if obstacle.is_none() && head.executed.subtract(&followed.harmless).is_empty() {
+        let is_empty = source.executed.is_empty() && !source.has_tables;
+        obstacle = (!is_empty && !evidence.has_tables.ok_or(Read::HasTables)?).then(|| Finding::needs_seed(group));
+    }
+    let spec = obstacle.is_none().then_some(spec);
+    followed.finding = obstacle.unwrap_or_else(|| {
+        Finding::new(
+            SourceState::Following,
+            format!("\"{}\" replicates from the source", desired.name()),
+        )
+    });
+    followed.source = Some(source.clone());
+    Ok((followed, spec))
+}
+
+fn accept_loss(desired: &Desired<'_>) -> String {
+    format!(
+        "run kubectl bloodraven cutover {} --accept-loss",
+        desired.group.key.name
+    )
+}
+
+/// Keeps the head from receiving more, and lets it apply what it has. A receiver that still hears a source which the controllers
+/// cannot read is left alone.
+fn hold(desired: &Desired<'_>, evidence: &Evidence, followed: Followed) -> Decision<Follow> {
+    let head = evidence.server()?;
+    let Some(channel) = head.channels.first() else {
+        return Actions::NONE.done(followed);
+    };
+    let is_unread = [SourceState::Unreachable, SourceState::LoginRejected].contains(&followed.finding.state);
+    let must_stop = channel.io_running && (!is_unread || channel.source_heard_milliseconds > Some(MAX_SILENCE_MS));
+    let must_apply = !channel.sql_running && !head.unapplied().is_empty();
+    if !must_stop && !must_apply || evidence.reason_to_skip(desired)?.is_some() {
+        return Actions::NONE.done(followed);
+    }
+    if must_stop {
+        return Actions::NONE.and_locked(Change::StopReceiver).done(followed);
+    }
+    start_applier(channel, evidence)?.done(followed)
+}
+
+fn start_applier(channel: &Channel, evidence: &Evidence) -> Result<Actions, Read> {
+    let waits = commits_wait(evidence)?;
+    if channel.sql_error.is_some() && !evidence.may_restart(FAILING_MAX_BACKOFF)? {
+        return Ok(Actions::NONE);
+    }
+    Ok(Actions::of(Locking::Plain)
+        .and_if(waits, Change::StopWaiting)
+        .and(Change::StartApplier))
+}
+
+/// The applier of a former primary would wait for acknowledgements.
+fn commits_wait(evidence: &Evidence) -> Result<bool, Read> {
+    Ok(evidence.semi_sync()?.source.is_some_and(|source| source.enabled))
+}
+
+/// The head acknowledges nothing: the source's own failovers would not look for those commits here.
+fn connect(head: &ServerView, spec: &SourceSpec, source: &SourceView, evidence: &Evidence) -> Result<Actions, Read> {
+    let is_unreadable = head.channels.first().is_some_and(is_relay_log_unreadable);
+    let is_refetchable = is_unreadable && head.executed.contains(&source.purged);
+    let expendable = if is_refetchable {
+        head.unapplied()
+    } else {
+        GtidSet::new()
+    };
+    Ok(Actions::of(Notice::FollowingSource(spec.address()))
+        .and(Action::CountRestart)
+        .and_if(commits_wait(evidence)?, Change::StopWaiting)
+        .and(Change::Acknowledge(false))
+        .and_if(is_unreadable, Change::StopThreads)
+        .and(Change::FollowSource(Box::new(spec.clone()), expendable)))
+}

@@ -1,0 +1,239 @@
+//! Decides whether a standby may be made writable.
+//!
+//! The proof is a live read of a source that is read-only and has no transaction that the head lacks. It is repeated once the
+//! head has been detached. A source that is itself a group would make its primary writable again, so it must have become a
+//! standby first, which the request states.
+
+use std::time::Duration;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::latest::{Cutover, CutoverRequest, CutoverState, Group, SourceState};
+use bloodraven_types::text::counted;
+use bloodraven_types::{SiteName, Timestamp};
+
+use super::source::{Finding, SourceView};
+use crate::repair::reclone::has_discarded_data;
+use crate::view::{ServerView, recorded};
+use crate::{durability, fitness};
+
+/// How long a request without a timeout waits for its proof.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The request in this annotation that has no result yet, or the failure of an invalid one.
+pub fn pending(
+    group: &Group,
+    annotation: &str,
+    last: Option<&Cutover>,
+) -> Option<Result<CutoverRequest, (String, String)>> {
+    let value = group.annotation(annotation)?;
+    let request = CutoverRequest::parse(value).map_err(|error| {
+        let id = bloodraven_types::annotation::told(value).to_owned();
+        (
+            id,
+            format!("{annotation} is invalid: {error}; use kubectl bloodraven cutover"),
+        )
+    });
+    let id = match &request {
+        Ok(request) if request.yields || super::generation(group) != Some(request.generation) => return None,
+        Ok(request) => &request.id,
+        Err((id, _)) => id,
+    };
+    last.is_none_or(|last| {
+        last.id != *id || last.state == CutoverState::Waiting && annotation == bloodraven_types::annotation::CUTOVER
+    })
+    .then_some(request)
+}
+
+/// Whether a request that began to wait at `start` has waited long enough.
+pub fn is_overdue(request: &CutoverRequest, start: Timestamp, now: Timestamp) -> bool {
+    now.since(start) > request.timeout.map_or(DEFAULT_TIMEOUT, |timeout| timeout.get())
+}
+
+/// The decision about a cutover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The head may be made writable.
+    Proceed(Outcome),
+    /// The source is ready, and the head must apply these transactions.
+    CatchUp(GtidSet),
+    /// Everything is ready, but the source accepts writes.
+    AwaitSource(String),
+    /// This obstacle may pass.
+    Wait(String),
+    /// Waiting would not help.
+    Refuse(String),
+}
+
+/// What a cutover gives up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// Whether it lacks its proof.
+    pub is_forced: bool,
+    /// The transactions that are known to be left behind.
+    pub lost: GtidSet,
+    /// The evidence, and what the administrator must still do.
+    pub message: String,
+}
+
+/// Why the group could not commit after a cutover, according to its status.
+pub fn find_obstacle(group: &Group, head: &SiteName) -> Option<String> {
+    if super::status(group).is_none_or(|status| status.writes_stopped.is_none()) {
+        return Some("the group's former primary is not known to have stopped yet".to_owned());
+    }
+    let problems = fitness::recorded_problems(group, head);
+    if let Some(problem) = problems.iter().find(|problem| problem.prevents(SiteJob::Target)) {
+        return Some(format!("the head \"{head}\" is unfit: {}", problem.message));
+    }
+    let ackers = group.spec.sites.iter().filter(|site| {
+        site.name != *head
+            && durability::is_acknowledging(group, &site.name)
+            && durability::is_listed_acker(group, &site.name)
+    });
+    (ackers.count() < durability::wait_count(&group.spec).unwrap_or_default() as usize).then(|| {
+        format!(
+            "too few sites would acknowledge commits; wait for them, or {}",
+            durability::async_advice(group)
+        )
+    })
+}
+
+/// Judges the head and the source, which was read after it.
+pub fn judge(
+    group: &Group,
+    request: &CutoverRequest,
+    head: &ServerView,
+    source: Result<&SourceView, &Finding>,
+) -> Verdict {
+    let name = &group.key.name;
+    if has_discarded_data(&head.executed) {
+        return Verdict::Refuse(Finding::needs_seed(group).message);
+    }
+    let source = match source {
+        Ok(source) => source,
+        Err(error) => return force(group, request, head, None, &error.message),
+    };
+    let status = super::status(group);
+    let errant = source.errant(group, head);
+    let is_continued = request.source_gtid_set.is_some()
+        && head.executed.contains(&source.logged)
+        && errant.intersect(&source.logged).is_empty();
+    let is_stuck = |state| {
+        [
+            SourceState::NeedsSeed,
+            SourceState::TransactionsPurged,
+            SourceState::NewerSeries,
+            SourceState::Unsuitable,
+        ]
+        .contains(&state)
+    };
+    let stuck = status.filter(|status| {
+        is_stuck(status.state) && !is_continued && (head.executed.is_empty() || !head.executed.contains(&source.logged))
+    });
+    let doubt = if !errant.is_empty() && !is_continued {
+        Some(format!(
+            "the group has {} that the source lacks: {errant}",
+            counted(errant.count(), "transaction")
+        ))
+    } else if let Some(status) = stuck {
+        Some(status.message.clone())
+    } else if !source.logs_gtids {
+        Some("the source has no GTIDs".to_owned())
+    } else if request.source_gtid_set.is_some() {
+        None
+    } else if source.is_in_group {
+        Some(format!(
+            "the source is a group that can make its primary writable again; kubectl bloodraven cutover {name} --from GROUP stops it for good"
+        ))
+    } else {
+        source
+            .is_replica
+            .then(|| "the source has a replication channel, so another server may accept writes".to_owned())
+    };
+    if let Some(doubt) = doubt.as_ref().filter(|_| !request.accept_loss) {
+        return force(group, request, head, Some(source), doubt);
+    }
+    if !source.read_only {
+        return Verdict::AwaitSource(
+            "the source accepts writes; set read_only=ON there, and super_read_only=ON if you can".to_owned(),
+        );
+    }
+    let stated = request.source_gtid_set.as_deref().unwrap_or_default();
+    let Ok(goal) = stated.parse::<GtidSet>().map(|stated| stated.union(&source.logged)) else {
+        return Verdict::Refuse(format!("the request has an invalid GTID set: {stated:?}"));
+    };
+    let has_failed = status.filter(|status| status.state == SourceState::ReplicationFailed && request.accept_loss);
+    if let Some(status) = has_failed.filter(|_| !head.executed.contains(&goal)) {
+        return force(group, request, head, Some(source), &status.message);
+    }
+    if !head.executed.contains(&goal) && errant.is_empty() && stuck.is_none() {
+        return Verdict::CatchUp(goal);
+    }
+    if let Some(doubt) = doubt {
+        return force(group, request, head, Some(source), &doubt);
+    }
+    let advice = if source.super_read_only {
+        ""
+    } else {
+        "; the source has super_read_only=OFF, so its administrators can still write there"
+    };
+    Verdict::Proceed(Outcome {
+        is_forced: false,
+        lost: GtidSet::new(),
+        message: format!(
+            "the source {} is read-only, and the group has all of its transactions{advice}",
+            source.server_uuid
+        ),
+    })
+}
+
+/// The decision when there is no proof, for the reason `doubt`.
+fn force(
+    group: &Group,
+    request: &CutoverRequest,
+    head: &ServerView,
+    source: Option<&SourceView>,
+    doubt: &str,
+) -> Verdict {
+    let status = super::status(group);
+    let last = status.and_then(|status| status.gtid_executed.as_deref()?.parse().ok());
+    let sound = group.status.sites.iter().filter(|site| site.divergent_gtid.is_none());
+    let known = (source.map(|source| source.logged.clone()).or(last).into_iter())
+        .chain(sound.filter_map(recorded::executed))
+        .chain([head.received.clone()]);
+    let lost = known
+        .fold(GtidSet::new(), |all, set| all.union(&set))
+        .subtract(&head.executed);
+    let lacking = if lost.is_empty() {
+        "the group has every transaction that the source was seen to have".to_owned()
+    } else {
+        format!("the group lacks {}: {lost}", counted(lost.count(), "transaction"))
+    };
+    let known = match status.and_then(|status| status.last_seen).filter(|_| source.is_none()) {
+        Some(time) => format!("{lacking}; the source last responded at {time}, and may have committed more"),
+        None if source.is_none() => "the source has never responded".to_owned(),
+        None => lacking,
+    };
+    if !request.accept_loss {
+        let message = format!(
+            "{doubt}; {known}. To go ahead, make sure that the source accepts no writes, and run kubectl bloodraven cutover {} --accept-loss",
+            group.key.name
+        );
+        // A fence disconnects the source's clients for a moment.
+        let may_pass = source.is_none() && request.source_gtid_set.is_some();
+        return if may_pass {
+            Verdict::Wait(message)
+        } else {
+            Verdict::Refuse(message)
+        };
+    }
+    let can_apply = head.channels.iter().all(|channel| channel.sql_error.is_none());
+    if !head.unapplied().is_empty() && can_apply {
+        return Verdict::CatchUp(head.transactions());
+    }
+    Verdict::Proceed(Outcome {
+        is_forced: true,
+        lost,
+        message: format!("there is no proof, because {doubt}; {known}"),
+    })
+}

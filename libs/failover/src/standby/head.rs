@@ -1,0 +1,157 @@
+//! Chooses the head of a standby, and proves that its former primary has stopped.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::group::{FailoverRecord, GroupStatus};
+use bloodraven_types::latest::{Group, SourceState, WritesStopped};
+use bloodraven_types::{LeaseState, SiteName, SiteRole, SiteState, Timestamp, WriteLease};
+
+use super::source::is_merely_ahead;
+use crate::fitness;
+use crate::health::detection::{PrimaryState, SiteDetector};
+use crate::repair::reclone;
+use crate::status::history;
+use crate::view::{ServerView, points_to, primary};
+
+/// The sites that have just responded.
+pub type Servers = BTreeMap<SiteName, ServerView>;
+
+/// Why a site cannot be the head, as a phrase that follows its name.
+pub fn find_obstacle(group: &Group, site: &SiteName) -> Option<&'static str> {
+    let Some(status) = fitness::status_of(group, site) else {
+        return Some("has not been probed yet");
+    };
+    let obstacles = [
+        (
+            group
+                .site(site)
+                .is_none_or(|site| site.role != SiteRole::PrimaryCandidate),
+            "is not a PrimaryCandidate",
+        ),
+        (
+            ![SiteState::ReadOnly, SiteState::Writable].contains(&status.state),
+            "does not respond",
+        ),
+        (status.divergent_gtid.is_some(), "has errant transactions"),
+        (
+            reclone::active_reclone(group).is_some_and(|reclone| reclone.site == *site),
+            "is being recloned",
+        ),
+        (status.source_delay_seconds > 0, "is a delayed replica"),
+        (
+            fitness::is_paused(group, site) || !fitness::is_fit(group, site, SiteJob::Target),
+            "is paused or unfit",
+        ),
+    ];
+    obstacles
+        .into_iter()
+        .find_map(|(applies, text)| applies.then_some(text))
+}
+
+/// Whether the head is lost or gets no transactions, so that another site may be a better one.
+pub fn is_in_question(group: &Group) -> bool {
+    super::status(group).is_none_or(|status| status.state != SourceState::Following) || usable_head(group).is_none()
+}
+
+fn usable_head(group: &Group) -> Option<&SiteName> {
+    super::head(group).filter(|head| {
+        group
+            .site(head)
+            .is_some_and(|site| site.role == SiteRole::PrimaryCandidate)
+            && fitness::status_of(group, head).is_some_and(|status| status.state != SiteState::Unreachable)
+    })
+}
+
+/// The site that should be the head. A head that responds stays, unless it cannot get transactions that another site has.
+pub fn choose<'a>(group: &'a Group, servers: &'a Servers) -> Option<&'a SiteName> {
+    let eligible = servers.iter().filter(|(site, server)| {
+        find_obstacle(group, site).is_none() && !reclone::has_discarded_data(&server.executed)
+    });
+    let priorities = &group.spec.split_brain_policy.site_priorities;
+    let rank = |(site, server): &(&SiteName, &ServerView)| {
+        let mut sites = group.spec.sites.iter();
+        let has_source_in_group = |site| server.channels.iter().any(|channel| points_to(channel, site));
+        (
+            server.transactions().count(),
+            primary::last_known(group) == Some(*site),
+            !sites.any(has_source_in_group),
+            Reverse(priorities.iter().position(|name| name == *site).unwrap_or(usize::MAX)),
+            Reverse(group.spec.sites.iter().position(|spec| spec.name == **site)),
+        )
+    };
+    let has_data = |head: &&SiteName| {
+        servers
+            .get(*head)
+            .is_none_or(|server| !reclone::has_discarded_data(&server.executed))
+    };
+    let Some(head) = usable_head(group).filter(has_data) else {
+        return eligible.max_by_key(rank).map(|(site, _)| site);
+    };
+    let Some(own) = servers.get(head).map(ServerView::transactions) else {
+        return Some(head);
+    };
+    let is_further = |other: GtidSet| {
+        other != own && other.contains(&own) && is_merely_ahead(group, &other.subtract(&own), &own, None)
+    };
+    let is_stuck = super::status(group).is_some_and(|status| {
+        ![SourceState::Following, SourceState::Connecting, SourceState::Diverged].contains(&status.state)
+    });
+    let further = eligible.filter(|(_, server)| is_stuck && is_further(server.transactions()));
+    Some(further.max_by_key(rank).map_or(head, |(site, _)| site))
+}
+
+/// Makes a site the head or, in a cutover, the primary with these transactions.
+pub fn record(group: &Group, status: &mut GroupStatus, site: &SiteName, executed: Option<&str>, now: Timestamp) {
+    // The newest record wins, and another host's clock may have dated the previous one.
+    let previous = history::failover_record(group).ok().flatten();
+    let record = FailoverRecord {
+        time: previous.map_or(now.whole_seconds(), |previous| previous.time.max(now.whole_seconds())),
+        target: site.clone(),
+        promotion_gtid_executed: executed.and_then(history::watermark),
+        last_replica_session: None,
+    };
+    status.last_failover = None;
+    history::store_failover_record(status, record);
+    status.active_site = Some(site.clone());
+}
+
+/// The state of the head in place of that of a primary. It never calls for an emergency failover.
+pub fn derive_state(group: &Group, detectors: &BTreeMap<SiteName, impl AsRef<SiteDetector>>) -> PrimaryState {
+    let in_state = |state| {
+        let sites = detectors
+            .iter()
+            .filter(move |(_, site)| site.as_ref().status().state == state);
+        sites.map(|(site, _)| site.clone()).collect::<Vec<SiteName>>()
+    };
+    let (writable, unreachable) = (in_state(SiteState::Writable), in_state(SiteState::Unreachable));
+    match super::head(group) {
+        _ if !writable.is_empty() => PrimaryState::ForeignWritable(writable),
+        _ if unreachable.len() == detectors.len() => PrimaryState::TotalLoss,
+        Some(head) if !unreachable.contains(head) && in_state(SiteState::Unknown).is_empty() => {
+            PrimaryState::Present(head.clone())
+        }
+        Some(_) | None => PrimaryState::Undecided,
+    }
+}
+
+/// The proof that no site accepts writes. `is_lease_over` says that the lease has not changed for its whole duration, while
+/// another candidate's sidecar has refused promises.
+pub fn prove_writes_stopped(
+    lease: Option<&WriteLease>,
+    servers: &Servers,
+    is_lease_over: bool,
+) -> Option<WritesStopped> {
+    if servers.values().any(|server| server.is_writable()) {
+        return None;
+    }
+    let mut stopped = WritesStopped::default();
+    let Some(lease) = lease else { return Some(stopped) };
+    let holder = servers.get(&lease.holder.site);
+    let holder = holder.filter(|server| server.server_uuid == lease.holder.server_uuid);
+    stopped.former_primary = Some(lease.holder.site.clone());
+    stopped.gtid_executed = holder.map(|server| server.executed.to_string());
+    (holder.is_some() || lease.state == LeaseState::Released || is_lease_over).then_some(stopped)
+}

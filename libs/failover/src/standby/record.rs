@@ -1,0 +1,155 @@
+//! Changes to the status of a standby.
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::latest::{CutoverState, Group, SourceState, SourceStatus};
+use bloodraven_types::lineage::LineageEntry;
+use bloodraven_types::schedule::EventSchedule;
+use bloodraven_types::{SiteName, Timestamp};
+
+use super::source::{Finding, SourceView};
+use crate::lineage::record_promotion;
+use crate::repair::reclone::{count_transactions, has_discarded_data};
+use crate::view::{ServerView, primary};
+
+/// Stands for the source in `status.eventSchedule`. No site can have this name.
+const SOURCE_AS_SITE: &str = "(source)";
+
+/// The result of one pass over the head.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Followed {
+    /// The state.
+    pub finding: Finding,
+    /// The head, if it has responded.
+    pub head: Option<Box<ServerView>>,
+    /// The source, if it has responded.
+    pub source: Option<Box<SourceView>>,
+    /// The head's errant transactions that were just proven to change no data.
+    pub harmless: GtidSet,
+}
+
+impl From<Finding> for Followed {
+    fn from(finding: Finding) -> Self {
+        Self {
+            finding,
+            head: None,
+            source: None,
+            harmless: GtidSet::new(),
+        }
+    }
+}
+
+/// Begins the status of a new generation, and removes what describes the group's time with a primary.
+pub fn begin(group: &mut Group, head: &SiteName, now: Timestamp) {
+    let (before, generation) = (group.clone(), super::next_generation(group));
+    let address = super::source_spec(group).map(|source| source.address());
+    group.added_status.source = Some(Box::new(SourceStatus::new(generation, address.unwrap_or_default())));
+    let status = &mut group.status;
+    super::head::record(&before, status, head, None, now);
+    (status.reassert, status.unconfirmed_promotion, status.unattributed_fence) = (None, None, None);
+    if let Some(semi_sync) = &mut status.semi_sync {
+        semi_sync.in_force = None;
+    }
+}
+
+/// Records a pass over the head.
+pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Timestamp) {
+    if let Some(head) = &followed.head {
+        extend_lineage(group, site, head, followed.source.as_deref());
+    }
+    if let Some(source) = &followed.source {
+        record_events(group, source);
+    }
+    let address = super::source_spec(group).map(|source| source.address());
+    let is_replaced = super::is_being_seeded(group) || crate::restore::unfinished(group).is_some();
+    let Some(status) = group.added_status.source.as_deref_mut() else {
+        return;
+    };
+    if let Some(address) = address.filter(|address| *address != status.address) {
+        (
+            status.address,
+            status.server_uuid,
+            status.gtid_executed,
+            status.last_seen,
+        ) = (address, None, None, None);
+    }
+    if is_replaced {
+        (status.discarded_gtid, status.harmless_gtid) = (None, None);
+    }
+    status.state = followed.finding.state;
+    status.message.clone_from(&followed.finding.message);
+    let channel = followed.head.as_ref().and_then(|head| head.channels.first());
+    status.seconds_behind_source = channel
+        .filter(|_| status.state == SourceState::Following)
+        .and_then(|channel| channel.seconds_behind_source);
+    add_to(&mut status.harmless_gtid, &followed.harmless);
+    let Some((head, source)) = followed.head.as_ref().zip(followed.source.as_ref()) else {
+        return;
+    };
+    status.server_uuid = Some(source.server_uuid);
+    status.gtid_executed = Some(source.executed.to_string());
+    status.last_seen = Some(now.whole_seconds());
+    status.missing_transactions = Some(count_transactions(&source.executed.subtract(&head.executed)));
+    if status.state == SourceState::Diverged {
+        let own = head.transactions().only_from(source.server_uuid.as_uuid());
+        add_to(&mut status.discarded_gtid, &own.subtract(&source.logged));
+    }
+}
+
+/// Records the events that the source runs. Replication disables them, and a new primary enables those of its predecessor.
+pub fn record_events(group: &mut Group, source: &SourceView) {
+    group.status.event_schedule = Some(Box::new(EventSchedule {
+        site: SiteName::new(SOURCE_AS_SITE),
+        enabled: source.enabled_events.clone(),
+        disabled: Vec::new(),
+    }));
+}
+
+fn add_to(recorded: &mut Option<String>, more: &GtidSet) {
+    if !more.is_empty() {
+        let known: GtidSet = recorded.as_deref().and_then(|set| set.parse().ok()).unwrap_or_default();
+        *recorded = Some(known.union(more).to_string());
+    }
+}
+
+/// Adds a new head to the lineage, which the archiver follows. A head that is still behind the last entry would seem to have
+/// discarded transactions.
+fn extend_lineage(group: &mut Group, site: &SiteName, head: &ServerView, source: Option<&SourceView>) {
+    let last = primary::last_promoted(group);
+    let start: GtidSet = last
+        .and_then(|last| last.gtid_executed.parse().ok())
+        .unwrap_or_default();
+    let is_due = if head.executed.contains(&start) {
+        last.is_none_or(|last| last.server_uuid != head.server_uuid)
+    } else {
+        source.is_some_and(|source| !source.logged.contains(&start.subtract(&head.executed)))
+    };
+    if is_due && !head.executed.is_empty() && !has_discarded_data(&head.executed) {
+        let entry = LineageEntry::new(site.clone(), head.server_uuid, head.executed.to_string());
+        record_promotion(&mut group.status.lineage, entry);
+    }
+}
+
+/// Whether two versions of the status differ only in what changes with every transaction.
+pub fn is_same_apart_from_progress(before: &Group, now: &Group) -> bool {
+    let steady = |group: &Group| {
+        let mut status = group.added_status.source.clone()?;
+        (status.gtid_executed, status.last_seen, status.missing_transactions) = (None, None, None);
+        let limit = u64::from(group.spec.replication.max_lag_seconds);
+        Some((status.seconds_behind_source.take() > Some(limit), status))
+    };
+    before.status == now.status && steady(before) == steady(now)
+}
+
+/// Completes the status of a group whose annotation shows a cutover. Returns the cutover's message if that was still due.
+pub fn end(group: &mut Group) -> Option<String> {
+    let is_standby = super::is_standby(group);
+    let status = group.added_status.source.as_deref_mut();
+    let status = status.filter(|status| !is_standby && status.state != SourceState::CutOver)?;
+    (status.state, status.seconds_behind_source, status.missing_transactions) = (SourceState::CutOver, None, None);
+    status.message = "the group was cut over from this source, and ignores it".to_owned();
+    let Some(cutover) = &mut status.cutover else {
+        return Some(status.message.clone());
+    };
+    cutover.state = CutoverState::Succeeded;
+    Some(cutover.message.clone())
+}

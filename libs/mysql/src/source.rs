@@ -1,0 +1,274 @@
+//! Reads the outside source of a standby group. Its account has few privileges, and its server is not ours to change.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bloodraven_ports::{CredentialsError, GroupAccess, SecretAge, ServerAddress, SourceError, SourceRead};
+use bloodraven_types::latest::{SourceObservation, SourceSpec};
+use bloodraven_types::{GroupKey, SiteName};
+use tokio::time::{Instant, timeout};
+
+use crate::connection::Connection;
+use crate::connector::{ConnectError, Connector};
+use crate::error_text::error_text;
+use crate::login::{self, LoginAttempt};
+use crate::options::{ClientTls, MysqlOptions};
+use crate::rows::{ResultSets, RowParseError, column, display_column, only_row, parse_column, rows};
+use crate::statement::quoted;
+use crate::version;
+
+/// A session is replaced after this time, and whenever the source is read-only: its address may lead to another server by then.
+const MAX_SESSION_AGE: Duration = Duration::from_secs(5);
+
+/// Each statement sees a state that is no older than that of the one before. `SHOW REPLICAS` only checks a privilege.
+const STATE_QUERY: &str = "SELECT @@server_uuid AS server_uuid, VERSION() AS version, @@GLOBAL.read_only AS read_only, \
+     @@GLOBAL.super_read_only AS super_read_only, @@GLOBAL.gtid_mode = 'ON' AND @@GLOBAL.log_bin AS logs_gtids, \
+     IS_USED_LOCK('bloodraven.lease') IS NOT NULL OR IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS is_in_group, \
+     REGEXP_REPLACE(@@GLOBAL.gtid_owned, '#[0-9]+', '') AS gtid_owned; \
+     SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_purged AS gtid_purged; SHOW REPLICA STATUS; SHOW REPLICAS";
+
+/// The last session with each group's source.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SourceSessions(Arc<Mutex<HashMap<GroupKey, Session>>>);
+
+#[derive(Debug)]
+struct Session {
+    source: SourceSpec,
+    opened_at: Instant,
+    connection: Connection,
+}
+
+impl Connector {
+    /// Returns a connector for the source, whose two accounts are the one in its Secret.
+    pub(crate) async fn for_source(&self, source: &SourceSpec, age: SecretAge) -> Result<Self, CredentialsError> {
+        let group = self.address.group.as_deref();
+        let (group, secrets) = group
+            .zip(self.options.group_secrets.as_ref())
+            .ok_or_else(|| CredentialsError {
+                secret: source.secret_name.clone(),
+                detail: "this component reads no Secrets".to_owned(),
+            })?;
+        let secret = secrets.read(&group.key, &source.secret_name, age).await?;
+        let mut tls = ClientTls::new(source.tls.mode, None);
+        if tls.mode.verifies() {
+            tls.ca_pem = Some(secret.expose("ca.crt")?.to_owned());
+        }
+        let (user, password) = (secret.expose("username")?, secret.expose("password")?);
+        let options = MysqlOptions {
+            user: user.to_owned(),
+            password: password.into(),
+            replication_user: user.to_owned(),
+            replication_password: password.into(),
+            tls,
+            ..MysqlOptions::clone(&self.options)
+        };
+        if let Some(detail) = options.unusable_replication_credentials() {
+            let secret = source.secret_name.clone();
+            return Err(CredentialsError { secret, detail });
+        }
+        Ok(Self {
+            options: Arc::new(options),
+            address: ServerAddress {
+                host: source.host.clone(),
+                port: source.port,
+                ..self.address.clone()
+            },
+        })
+    }
+}
+
+impl SourceSessions {
+    pub(crate) async fn read(
+        &self,
+        options: &Arc<MysqlOptions>,
+        group: &GroupAccess,
+        source: &SourceSpec,
+        read: SourceRead,
+    ) -> Result<SourceObservation, SourceError> {
+        let own = Connector {
+            options: Arc::clone(options),
+            address: ServerAddress {
+                site: SiteName::new("source"),
+                host: source.host.clone(),
+                port: source.port,
+                group: Some(Arc::new(group.clone())),
+            },
+        };
+        let limit = options.statement_timeout;
+        let kept = self.sessions().remove(&group.key);
+        let observe = async |connection: &mut Connection| {
+            let mut seen = read_state(connection, limit).await?;
+            if read != SourceRead::State {
+                read_details(&own, connection, &mut seen).await?;
+            }
+            Ok::<_, SourceError>(seen)
+        };
+        if let Some(mut session) = kept.filter(|session| session.source == *source && read != SourceRead::DetailsAnew)
+            && let Ok(seen) = observe(&mut session.connection).await
+            && !seen.read_only
+        {
+            self.sessions().insert(group.key.clone(), session);
+            return Ok(seen);
+        }
+        let mut connection = connect(&own, source).await?;
+        let seen = observe(&mut connection).await?;
+        let (source, opened_at) = (source.clone(), Instant::now());
+        self.sessions().insert(
+            group.key.clone(),
+            Session {
+                source,
+                opened_at,
+                connection,
+            },
+        );
+        Ok(seen)
+    }
+
+    /// The sessions that are young enough to be used.
+    fn sessions(&self) -> MutexGuard<'_, HashMap<GroupKey, Session>> {
+        let mut sessions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.retain(|_, session| session.opened_at.elapsed() < MAX_SESSION_AGE);
+        sessions
+    }
+}
+
+/// Logs in. The Secret is read again only after a failure, because a cutover must not wait for the API server.
+async fn connect(own: &Connector, source: &SourceSpec) -> Result<Connection, SourceError> {
+    let log_in = async |age| {
+        let connector = own.for_source(source, age).await;
+        let connector = connector.map_err(|error| SourceError::LoginRejected(error.to_string()))?;
+        connector
+            .connect(connector.deadline())
+            .await
+            .map_err(|error| login_error(&connector.options, error))
+    };
+    match log_in(SecretAge::Any).await {
+        Err(SourceError::LoginRejected(_)) => log_in(SecretAge::Recent).await,
+        connected => connected,
+    }
+}
+
+fn login_error(options: &MysqlOptions, error: ConnectError) -> SourceError {
+    /// The server has too many connections, is shutting down, or is in offline mode.
+    const UNAVAILABLE: [u16; 4] = [1040, 1053, 1203, 3032];
+    match error {
+        ConnectError::Client {
+            source: mysql_async::Error::Server(refusal),
+            ..
+        } if !UNAVAILABLE.contains(&refusal.code) => {
+            let attempt = LoginAttempt::new(&options.user, &options.tls, Some("spec.source.tls"));
+            SourceError::LoginRejected(login::explain(&refusal, &attempt))
+        }
+        ConnectError::Host(error) => SourceError::Unsuitable(error.to_string()),
+        error if crate::group_access::is_certificate_rejected(&error) => SourceError::LoginRejected(error.to_string()),
+        error => SourceError::Unreachable(error.to_string()),
+    }
+}
+
+/// Returns the server's refusal as the inner error.
+async fn query(
+    connection: &mut Connection,
+    text: &str,
+    limit: Duration,
+) -> Result<Result<ResultSets, String>, SourceError> {
+    /// The statement or its session was killed, or the server is shutting down.
+    const INTERRUPTED: [u16; 4] = [1053, 1317, 3169, 4031];
+    match timeout(limit, connection.query(text)).await {
+        Ok(Ok(answer)) => Ok(Ok(answer)),
+        Ok(Err(mysql_async::Error::Server(refusal))) if !INTERRUPTED.contains(&refusal.code) => {
+            Ok(Err(refusal.message))
+        }
+        Ok(Err(error)) => Err(SourceError::Unreachable(error_text(&error))),
+        Err(_elapsed) => Err(SourceError::Unreachable(format!("no response within {limit:?}"))),
+    }
+}
+
+async fn read_state(connection: &mut Connection, limit: Duration) -> Result<SourceObservation, SourceError> {
+    match query(connection, STATE_QUERY, limit).await? {
+        Ok(answer) => {
+            let seen = parse_state(&answer).map_err(SourceError::Unsuitable)?;
+            version::unsupported_reason(&seen.version).map_or(Ok(seen), |reason| Err(SourceError::Unsuitable(reason)))
+        }
+        Err(refusal) => {
+            let answer = query(connection, version::QUERY, limit).await?.unwrap_or_default();
+            Err(SourceError::Unsuitable(version::explain_rejection(Ok(answer)).unwrap_or_else(|| {
+                format!("{refusal}; grant REPLICATION SLAVE and REPLICATION CLIENT to the account in spec.source.secretName")
+            })))
+        }
+    }
+}
+
+fn parse_state(answer: &ResultSets) -> Result<SourceObservation, RowParseError> {
+    let (row, sets) = (only_row(answer, 0)?, only_row(answer, 1)?);
+    let mut seen = SourceObservation::new(parse_column(row, "server_uuid")?, display_column(row, "version")?);
+    (seen.read_only, seen.super_read_only) = (column(row, "read_only")?, column(row, "super_read_only")?);
+    (seen.logs_gtids, seen.is_in_group) = (column(row, "logs_gtids")?, column(row, "is_in_group")?);
+    seen.gtid_owned = column::<Option<String>>(row, "gtid_owned")?.unwrap_or_default();
+    (seen.gtid_executed, seen.gtid_purged) = (column(sets, "gtid_executed")?, column(sets, "gtid_purged")?);
+    seen.is_replica = !rows(answer, 2).is_empty();
+    Ok(seen)
+}
+
+/// An account without `SELECT` sees no tables, and no account but its own.
+async fn read_details(
+    own: &Connector,
+    connection: &mut Connection,
+    seen: &mut SourceObservation,
+) -> Result<(), SourceError> {
+    let own = own.with_group_credentials(SecretAge::Any).await;
+    let options = own
+        .map_err(|error| SourceError::LoginRejected(error.to_string()))?
+        .options;
+    let text = format!(
+        "SET SESSION sql_mode = ''; SELECT EXISTS (SELECT 1 FROM information_schema.tables \
+         WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) AS has_tables, \
+         NOT @@GLOBAL.log_replica_updates AS hides_updates; \
+         SELECT DISTINCT user AS user FROM information_schema.user_attributes WHERE user IN ({}, {}) \
+         OR user IN ('fence', 'bloodraven_proxy') AND NOT EXISTS (SELECT 1 FROM information_schema.schemata WHERE schema_name = 'bloodraven'); \
+         SELECT CONCAT(event_schema, '.', event_name) AS name FROM information_schema.events \
+         WHERE status = 'ENABLED' AND event_schema <> 'bloodraven' ORDER BY 1",
+        quoted(&options.user),
+        quoted(&options.replication_user)
+    );
+    let answer = query(connection, &text, options.statement_timeout)
+        .await?
+        .map_err(SourceError::Unsuitable)?;
+    let mut parse = || {
+        let row = only_row(&answer, 1)?;
+        seen.has_tables = column(row, "has_tables")?;
+        seen.logs_gtids &= !(seen.is_replica && column::<bool>(row, "hides_updates")?);
+        seen.colliding_accounts = rows(&answer, 2)
+            .iter()
+            .map(|row| display_column(row, "user"))
+            .collect::<Result<_, _>>()?;
+        seen.enabled_events = rows(&answer, 3)
+            .iter()
+            .map(|row| column(row, "name"))
+            .collect::<Result<_, _>>()?;
+        Ok(())
+    };
+    parse().map_err(SourceError::Unsuitable)
+}
+
+/// The statements that connect a stopped receiver, for a connector from [`Connector::for_source`].
+pub(crate) fn follow_statement(
+    connector: &Connector,
+    source: &SourceSpec,
+    auto_position: bool,
+    password: &str,
+) -> String {
+    let authority = source.tls.ca_file.as_deref().filter(|_| source.tls.mode.verifies());
+    format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST={}, SOURCE_PORT={}, SOURCE_USER='', SOURCE_PASSWORD='', {}GET_SOURCE_PUBLIC_KEY=1, \
+         SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=1, SOURCE_HEARTBEAT_PERIOD=0.5, SOURCE_SSL={}, SOURCE_SSL_VERIFY_SERVER_CERT={}, \
+         SOURCE_SSL_CA={}, SOURCE_SSL_CAPATH='', SOURCE_SSL_CERT='', SOURCE_SSL_KEY=''; START REPLICA USER={} PASSWORD={password}",
+        quoted(source.host.trim_matches(['[', ']'])),
+        source.port,
+        if auto_position { "SOURCE_AUTO_POSITION=1, " } else { "" },
+        u8::from(source.tls.mode != bloodraven_types::tls::TlsMode::Disabled),
+        u8::from(source.tls.mode == bloodraven_types::tls::TlsMode::VerifyIdentity),
+        quoted(authority.unwrap_or_default()),
+        quoted(&connector.options.user),
+    )
+}

@@ -1,0 +1,50 @@
+//! The server outside the group, which a standby follows.
+
+use bloodraven_failover::standby;
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::ServerObservation;
+use bloodraven_types::SiteName;
+use bloodraven_types::latest::SourceObservation;
+
+use crate::mutant::Mutant;
+use crate::world::WorldState;
+
+impl WorldState {
+    /// What the topology manager reads from the source.
+    pub(crate) fn describe_source(&self, seen: ServerObservation) -> SourceObservation {
+        let mut source = SourceObservation::new(seen.server_uuid, "8.4.2".to_owned());
+        source.read_only = seen.read_only || self.has_mutant(Mutant::SourceTakenForReadOnly);
+        (source.super_read_only, source.is_replica) = (seen.super_read_only, !seen.channels.is_empty());
+        let executed: GtidSet = seen.gtid_executed.parse().unwrap_or_default();
+        let head = standby::head(self.api.group()).and_then(|head| self.servers.get(head));
+        source.gtid_executed = match head {
+            Some(head) if self.has_mutant(Mutant::SourceNotCompared) => {
+                let received = head.channels.iter().map(|channel| &channel.received);
+                received.fold(executed.union(&head.executed), |all, more| all.union(more))
+            }
+            Some(head) if self.has_mutant(Mutant::CutoverBeforeCatchUp) && seen.read_only => head.executed.clone(),
+            Some(_) | None => executed,
+        }
+        .to_string();
+        source
+    }
+
+    /// Stops a receiver that connects only once, if its source is lost or replaced.
+    pub(crate) fn end_lost_connections(&mut self, site: &SiteName) {
+        let channel = self.servers.get(site).and_then(|server| server.channels.first());
+        let Some(channel) = channel.filter(|channel| channel.connects_once && channel.is_receiving(self.now)) else {
+            return;
+        };
+        let source = self.source_of(channel).filter(|source| self.can_send_to(source, site));
+        if source.is_none_or(|source| channel.source_uuid.is_some_and(|known| known != source.uuid)) {
+            for channel in self
+                .servers
+                .get_mut(site)
+                .into_iter()
+                .flat_map(|server| &mut server.channels)
+            {
+                channel.io_error = Some("Error reconnecting to source".to_owned());
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! What keeps a group from following its source, and the ways out.
+
+use bloodraven_stack::lab::{Account, Series};
+use bloodraven_stack::{Component, OutsideServer, Stack, StackOptions};
+use bloodraven_types::latest::SourceState;
+use mysql_async::prelude::Queryable as _;
+use serde_json::json;
+
+use super::{INSERT, ORDERS, check_follows, count_orders, cut_over, follow, write_as_application};
+use crate::support::*;
+
+const SITES: [&str; 3] = ["iad", "pdx", "ord"];
+
+/// Each problem with the source is reported by name, no site becomes writable, and the group continues where it was.
+#[tokio::test(flavor = "multi_thread")]
+async fn problems_are_reported_and_lose_nothing() -> TestResult {
+    let (source, stack) = follow(StackOptions::for_test("problems")).await?;
+    change_password(&source, &stack).await?;
+    remove_source(&source, &stack).await?;
+    restart_everything(&source, &stack).await?;
+    create_colliding_account(&source, &stack).await?;
+    purge_logs(&source, &stack).await?;
+
+    source.lab.kill(&source.process()).await?;
+    stack.wait_for_source(SourceState::Unreachable).await?;
+    cut_over(&stack, &["--wait"], 1, "the source last responded at").await?;
+    assert_eq!(writable_sites(&stack).await?, [""; 0]);
+    cut_over(&stack, &["--wait", "--accept-loss"], 0, "there is no proof").await?;
+    write_as_application(&stack).await?;
+    Ok(stack.down().await?)
+}
+
+async fn change_password(source: &OutsideServer, stack: &Stack) -> TestResult {
+    let (user, password) = (
+        "follower".to_owned(),
+        format!("{}'\\", &source.lab.credentials().fence.password[2..]),
+    );
+    let literal = bloodraven_types::sql::quoted(&password);
+    source
+        .execute(&format!("ALTER USER {user} IDENTIFIED BY {literal}"))
+        .await?;
+    let message = stack.wait_for_source(SourceState::LoginRejected).await?;
+    assert!(message.contains("follower"), "{message}");
+    stack.store_source_account(&Account { user, password }).await?;
+    source.lab.stop(&source.process()).await?;
+    source.lab.start(&source.process()).await?;
+    check_follows(source, stack, &SITES).await
+}
+
+async fn remove_source(source: &OutsideServer, stack: &Stack) -> TestResult {
+    let spec = stack.read_group().await?.added_spec.source;
+    patch_spec(stack, &json!({ "source": null })).await?;
+    stack.wait_for_source(SourceState::SourceRemoved).await?;
+    stack.restart(Component::TopologyManager).await?;
+    as_root(stack, "iad", &["SET GLOBAL read_only = OFF"]).await?;
+    eventually("the fence", WAIT_TIMEOUT, async || {
+        Ok(writable_sites(stack).await?.is_empty().then_some(()))
+    })
+    .await?;
+    cut_over(stack, &["--dry-run"], 1, "spec.source was removed").await?;
+    patch_spec(stack, &json!({ "source": spec })).await?;
+    check_follows(source, stack, &SITES).await
+}
+
+async fn restart_everything(source: &OutsideServer, stack: &Stack) -> TestResult {
+    for site in SITES {
+        stack.kill_sidecar(site).await?;
+        stack.lab().kill(&mysqld(site)).await?;
+    }
+    stack.restart(Component::TopologyManager).await?;
+    for site in SITES {
+        stack.lab().start(&mysqld(site)).await?;
+        stack.start_sidecar(site)?;
+    }
+    check_follows(source, stack, &SITES).await
+}
+
+/// The head must not apply the statements, which would take the controllers' account away.
+async fn create_colliding_account(source: &OutsideServer, stack: &Stack) -> TestResult {
+    let user = &stack.lab().credentials().bloodraven.user;
+    source
+        .execute(&format!("SET sql_log_bin = 0; CREATE USER {user}"))
+        .await?;
+    source.lab.stop(&source.process()).await?;
+    source.lab.start(&source.process()).await?;
+    let message = stack.wait_for_source(SourceState::Unsuitable).await?;
+    assert!(message.contains(user), "{message}");
+    source
+        .execute(&format!("SET sql_log_bin = 0; DROP USER {user}"))
+        .await?;
+    check_follows(source, stack, &SITES).await
+}
+
+async fn purge_logs(source: &OutsideServer, stack: &Stack) -> TestResult {
+    stack.stop(Component::TopologyManager).await?;
+    as_root(stack, &stack.active_site().await?, &["STOP REPLICA IO_THREAD"]).await?;
+    source.execute(INSERT).await?;
+    source.lab.stop(&source.process()).await?;
+    source.lab.start(&source.process()).await?;
+    source
+        .execute("PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+        .await?;
+    stack.start(Component::TopologyManager).await?;
+    let message = stack.wait_for_source(SourceState::TransactionsPurged).await?;
+    assert!(message.contains("seed orders --discard"), "{message}");
+    assert!(
+        stack
+            .seed(&[])
+            .await
+            .is_err_and(|error| error.to_string().contains("pass --discard"))
+    );
+    stack.seed(&["--discard"]).await?;
+    check_follows(source, stack, &SITES).await
+}
+
+/// A source that has lost transactions, and has used their GTIDs again, is never followed.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_histories_are_not_merged() -> TestResult {
+    let (source, stack) = follow(StackOptions::for_test("diverged")).await?;
+    let before: Option<String> = source
+        .root()
+        .await?
+        .query_first("SELECT @@GLOBAL.gtid_executed")
+        .await?;
+    check_follows(&source, &stack, &SITES).await?;
+    let rows = count_orders(&mut stack.lab().mysql("iad").await?).await?;
+
+    let mut root = source.root().await?;
+    let reset = if root.server_version() < (8, 2, 0) {
+        "RESET MASTER"
+    } else {
+        "RESET BINARY LOGS AND GTIDS"
+    };
+    let before = before.unwrap_or_default();
+    root.query_drop(format!("{reset}; SET GLOBAL gtid_purged = '{before}'"))
+        .await?;
+    let message = stack.wait_for_source(SourceState::Diverged).await?;
+    assert!(
+        message.contains("1 transaction") && message.contains("--discard"),
+        "{message}"
+    );
+    root.query_drop(format!("{INSERT}; {INSERT}; SET GLOBAL read_only = ON"))
+        .await?;
+    cut_over(&stack, &["--wait"], 1, "that the source lacks").await?;
+    assert_eq!(count_orders(&mut stack.lab().mysql("iad").await?).await?, rows);
+
+    root.query_drop("SET GLOBAL read_only = OFF").await?;
+    stack.seed(&["--discard"]).await?;
+    check_follows(&source, &stack, &SITES).await?;
+    Ok(stack.down().await?)
+}
+
+/// A source of a newer release series is followed only on request.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newer_series_needs_consent() -> TestResult {
+    let source = OutsideServer::up(Some(Series::CHART)).await?;
+    source.execute(ORDERS).await?;
+    let mut options = StackOptions::for_test("newer");
+    options.lab.series = Some(Series::OLDEST);
+    let stack = source.start_standby(options).await?;
+    let message = stack.wait_for_source(SourceState::NewerSeries).await?;
+    assert!(message.contains("allowNewerSeries"), "{message}");
+    patch_spec(&stack, &json!({ "source": { "allowNewerSeries": true } })).await?;
+    stack.wait_for_source(SourceState::NeedsSeed).await?;
+    stack.seed(&[]).await?;
+    check_follows(&source, &stack, &SITES).await?;
+    Ok(stack.down().await?)
+}

@@ -1,0 +1,138 @@
+//! The three ways in which a standby gets its data.
+
+use bloodraven_stack::{OutsideServer, Stack, StackOptions, Storage};
+use bloodraven_types::backup::OperationKind;
+use bloodraven_types::latest::SourceState;
+use mysql_async::prelude::Queryable as _;
+
+use super::{ORDERS, STEP_TIMEOUT, check_follows, count_orders, cut_over, write_as_application};
+use crate::support::*;
+
+const SCHEMA: &str = r"
+    CREATE SCHEMA `we``ird` CHARACTER SET latin1; USE `we``ird`;
+    CREATE TABLE types (id INT AUTO_INCREMENT PRIMARY KEY, f FLOAT, d DOUBLE, n DECIMAL(30, 10), b BIT(9), t TIMESTAMP(6) NULL, l VARCHAR(9),
+        u TEXT CHARACTER SET utf8mb4, v VARBINARY(9), j JSON, g GEOMETRY, e ENUM('a', '1'), s SET('x', 'y'), y YEAR, z DATE,
+        twice DOUBLE AS (d * 2) STORED, hidden INT INVISIBLE DEFAULT 7);
+    SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO';
+    INSERT INTO types (id, f, d, n, b, t, l, u, v, j, g, e, s, y, z, hidden) VALUES
+        (0, 1.2345678, 0.1e0 + 0.2e0, 1e19, 257, '2030-03-31 02:30:00.000001', _latin1 x'e481', _utf8mb4 x'f09f98805c27000a', x'00ff5c27',
+         JSON_OBJECT('k', JSON_ARRAY(1, 2.5e0, NULL)), ST_GeomFromText('POINT(1 2)', 4326), '1', 'x,y', 0, '0000-00-00', 8);
+    INSERT INTO types () VALUES ();
+    CREATE TABLE a_child (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES types (id));
+    CREATE TABLE no_key (n INT) PARTITION BY HASH (n) PARTITIONS 3; INSERT INTO no_key VALUES (1), (1), (NULL);
+    SET sql_mode = 'ANSI_QUOTES';
+    CREATE FUNCTION plus(n INT) RETURNS INT DETERMINISTIC RETURN n + 1;
+    CREATE VIEW z_inner AS SELECT plus(id) AS id FROM types; CREATE VIEW a_outer AS SELECT id FROM z_inner;
+    CREATE TRIGGER counted AFTER INSERT ON a_child FOR EACH ROW INSERT INTO no_key VALUES (NEW.id);
+    INSERT INTO a_child VALUES (5, 0);
+    CREATE DEFINER = app EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM no_key;
+    CREATE ROLE reader; GRANT SELECT ON `we``ird`.* TO reader; CREATE USER analyst IDENTIFIED BY RANDOM PASSWORD DEFAULT ROLE reader;
+    GRANT SHOW VIEW, TRIGGER, EVENT ON *.* TO follower";
+
+/// What a copy of [`SCHEMA`] must have in common with it.
+async fn describe(mut session: mysql_async::Conn) -> TestResult<Vec<String>> {
+    let queries = [
+        "SELECT CONCAT_WS(',', id, f + 0e0, d, n, b + 0, UNIX_TIMESTAMP(t), HEX(l), HEX(u), HEX(v), j, HEX(g), e + 0, s, y, z, twice, hidden) FROM types",
+        "SELECT GROUP_CONCAT(IFNULL(n, '-') ORDER BY n) FROM no_key",
+        "SELECT GROUP_CONCAT(id ORDER BY id) FROM a_outer",
+        "SELECT CONCAT(trigger_name, sql_mode, TRIM(TRAILING ';' FROM action_statement)) FROM information_schema.triggers WHERE trigger_schema = DATABASE()",
+        "SELECT CONCAT(event_name, starts) FROM information_schema.events WHERE event_schema = DATABASE()",
+        "SELECT HEX(authentication_string) FROM mysql.user WHERE user IN ('analyst', 'app') ORDER BY user",
+        "SHOW GRANTS FOR analyst USING reader",
+    ];
+    session.query_drop("USE `we``ird`").await?;
+    let mut rows = Vec::new();
+    for query in queries {
+        rows.extend(session.query::<String, _>(query).await?);
+    }
+    Ok(rows)
+}
+
+/// `doctor` and `seed` refuse a table that cannot be copied. A dump keeps every value, definition and account, the standby is
+/// backed up, and its scheduled events run only after the cutover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_copies_everything() -> TestResult {
+    let source = OutsideServer::up(None).await?;
+    source
+        .execute(&format!(
+            "{ORDERS}; CREATE TABLE app.old (n INT) ENGINE = MyISAM; {SCHEMA}"
+        ))
+        .await?;
+    let stack = source
+        .start_standby(StackOptions::for_test("dump").with_backup(Storage::Directory))
+        .await?;
+    stack.wait_for_source(SourceState::NeedsSeed).await?;
+    let [user, password] = stack.administrator();
+    let (_, findings) = plugin(&stack, &["doctor", "orders", &user, &password]).await?;
+    assert!(findings.contains("app.old (MyISAM)"), "{findings}");
+    assert!(
+        stack
+            .seed(&[])
+            .await
+            .is_err_and(|error| error.to_string().contains("app.old (MyISAM)"))
+    );
+    source.execute("ALTER TABLE app.old ENGINE = InnoDB").await?;
+    let output = stack.seed(&[]).await?;
+    assert!(!output.contains("warning"), "{output}");
+    check_follows(&source, &stack, &["iad", "pdx", "ord"]).await?;
+    assert_eq!(
+        describe(stack.lab().mysql("ord").await?).await?,
+        describe(source.root().await?).await?
+    );
+    source
+        .execute("ALTER DEFINER = app EVENT `we``ird`.nightly COMMENT 'replication disables it'")
+        .await?;
+
+    stack
+        .wait_for_success(&stack.request_operation(OperationKind::Backup).await?)
+        .await?;
+    check_follows(&source, &stack, &["iad"]).await?;
+    assert_ne!(event_status(&stack).await?.as_deref(), Some("ENABLED"));
+    stack.wait_until_archived().await?;
+    let extraction = stack.extract(&[]).await?;
+    let restored = stack.open_extraction(&extraction, &[]).await?;
+    assert_eq!(
+        count_orders(&mut restored.connect().await?).await?,
+        count_orders(&mut source.root().await?).await?
+    );
+
+    source.execute("SET GLOBAL read_only = ON").await?;
+    cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
+    write_as_application(&stack).await?;
+    let is_enabled = async || Ok(event_status(&stack).await?.filter(|status| status == "ENABLED"));
+    eventually("the event to be enabled", STEP_TIMEOUT, is_enabled).await?;
+    stack.wait_until_archived().await?;
+    Ok(stack.down().await?)
+}
+
+async fn event_status(stack: &Stack) -> TestResult<Option<String>> {
+    let query = "SELECT status FROM information_schema.events WHERE event_name = 'nightly'";
+    Ok(stack.lab().mysql("iad").await?.query_first(query).await?)
+}
+
+/// A clone is refused without its privilege, and keeps the group's own accounts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_keeps_the_groups_accounts() -> TestResult {
+    let source = OutsideServer::up(None).await?;
+    source.execute(ORDERS).await?;
+    let mut options = StackOptions::for_test("clone");
+    options.lab.performance_schema = true;
+    let stack = source.start_standby(options).await?;
+    let refused = stack.seed(&["--method=clone"]).await;
+    assert!(refused.is_err_and(|error| error.to_string().contains("BACKUP_ADMIN")));
+    let password = &stack.lab().credentials().valkey.password;
+    let administrator =
+        format!("CREATE USER admin IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO admin WITH GRANT OPTION");
+    source
+        .execute(&format!(
+            "{administrator}; GRANT BACKUP_ADMIN ON *.* TO follower; INSTALL PLUGIN clone SONAME 'mysql_clone.so'"
+        ))
+        .await?;
+    stack.seed(&["--method=clone"]).await?;
+    check_follows(&source, &stack, &["iad", "pdx", "ord"]).await?;
+    source.execute("SET GLOBAL read_only = ON").await?;
+    cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
+    write_as_application(&stack).await?;
+    stack.wait_until_settled().await?;
+    Ok(stack.down().await?)
+}
