@@ -24,6 +24,7 @@ sites:
 firstPrimary: ""
 
 # Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync` and `replication: {rejoin: Automatic}`. See k8s/docs/spec.md.
+# `source: {host: …}` makes the group a standby; its Secret is mysql-<group>-source by default. See k8s/docs/migration.md.
 spec: {}
 
 # What the group does not share with the controllers' other groups: true, false or auto. auto keeps the setting of an

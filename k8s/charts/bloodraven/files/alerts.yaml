@@ -103,6 +103,17 @@ groups:
         annotations:
           summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is not replicating'
           runbook_url: k8s/runbook.md#mysqlreplicastopped
+      - alert: MysqlSourceNotFollowed
+        expr: |-
+          max by (namespace, group) (
+            (bloodraven_source_followed == 0 or bloodraven_source_lag_seconds > 300)
+              and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The standby {{ $labels.namespace }}/{{ $labels.group }} does not follow its source, or is over 5 minutes behind'
+          runbook_url: k8s/runbook.md#mysqlsourcenotfollowed
       - alert: MysqlSiteNeedsReclone
         expr: |-
           (bloodraven_site_needs_reclone == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)

@@ -400,3 +400,29 @@ tests:
             exp_annotations:
               summary: A sidecar or controller certificate of shop/orders expires in 13 days
               runbook_url: k8s/runbook.md#bloodravencertificateends
+
+  - name: A standby alerts if it stops following or falls behind, and any other group does not.
+    interval: 1m
+    input_series:
+      - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
+        values: 1x20
+      - series: bloodraven_source_followed{job="b", instance="1", namespace="shop", group="orders"}
+        values: 0x6 1x14
+      - series: bloodraven_source_lag_seconds{job="b", instance="1", namespace="shop", group="orders"}
+        values: -1x6 0 400x13
+      - series: bloodraven_source_followed{job="b", instance="1", namespace="shop", group="stock"}
+        values: NaNx20
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: MysqlSourceNotFollowed
+        exp_alerts: &not-followed
+          - exp_labels: {severity: warning, namespace: shop, group: orders}
+            exp_annotations:
+              summary: The standby shop/orders does not follow its source, or is over 5 minutes behind
+              runbook_url: k8s/runbook.md#mysqlsourcenotfollowed
+      - eval_time: 8m
+        alertname: MysqlSourceNotFollowed
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: MysqlSourceNotFollowed
+        exp_alerts: *not-followed

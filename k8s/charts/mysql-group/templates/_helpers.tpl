@@ -102,6 +102,11 @@ sidecarsSecret: {{ include "mysql-group.fullname" . }}-controllers-tls
 {{- (.Values.accounts | default dict).existingSecret | default (printf "%s-accounts" (include "mysql-group.fullname" .)) -}}
 {{- end -}}
 
+{{/* The Secret with the account on the source. Any group can be made a standby by `kubectl bloodraven cutover --from`. */}}
+{{- define "mysql-group.sourceSecret" -}}
+{{- ((.Values.spec).source).secretName | default (printf "%s-source" (include "mysql-group.fullname" .)) -}}
+{{- end -}}
+
 {{- define "mysql-group.cacheSecret" -}}
 {{- .Values.cache.existingSecret | default (printf "%s-cache" (include "mysql-group.fullname" .)) -}}
 {{- end -}}

@@ -58,6 +58,10 @@
 {{- if .Values.cache.enabled -}}
 {{- $_ := set $spec "dragonfly" (dict "enabled" true "auth" (dict "secretName" (include "mysql-group.cacheSecret" .))) -}}
 {{- end -}}
+{{- with (.Values.spec).source -}}
+{{- $tls := merge (deepCopy (.tls | default dict)) (dict "caFile" "/etc/bloodraven/source-ca/ca.crt") -}}
+{{- $_ := set $spec "source" (dict "secretName" (include "mysql-group.sourceSecret" $) "tls" $tls) -}}
+{{- end -}}
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:

@@ -66,6 +66,32 @@ subjects:
     namespace: {{ $.Values.controllers.namespace | default $.Release.Namespace | quote }}
   {{- end }}
 {{- end }}
+---
+# The topology manager logs in to the source of a standby.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "{{ $fullname }}-source"
+  labels: {{- $labels | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ include "mysql-group.sourceSecret" . | quote }}]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "{{ $fullname }}-source"
+  labels: {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: "{{ $fullname }}-source"
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "mysql-group.controllers" . | printf "%s-topology-manager" | quote }}
+    namespace: {{ .Values.controllers.namespace | default .Release.Namespace | quote }}
 {{- if .Values.cache.enabled }}
 ---
 # The dragonfly promoter reads the caches' password.

@@ -186,6 +186,7 @@ spec:
           volumeMounts:
             - {name: start, mountPath: /etc/mysql-start, readOnly: true}
             - {name: data, mountPath: /var/lib/mysql-start, subPath: start}
+            - {name: source-ca, mountPath: /etc/bloodraven/source-ca, readOnly: true}
             {{- if $keySecret }}
             - {name: run, mountPath: /run/keyring, subPath: keyring}
             {{- end }}
@@ -245,6 +246,13 @@ spec:
         - name: mysql-ca
           secret:
             secretName: "{{ $fullname }}-{{ $site.name }}-mysql"
+            items:
+              - {key: ca.crt, path: ca.crt}
+        # Always mounted, so that a group becomes a standby without a restart.
+        - name: source-ca
+          secret:
+            secretName: {{ include "mysql-group.sourceSecret" $ | quote }}
+            optional: true
             items:
               - {key: ca.crt, path: ca.crt}
         - name: sidecar-certificate
