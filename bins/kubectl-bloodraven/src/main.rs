@@ -174,7 +174,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Backup(options) => backup::backup(server, options).await,
         Verb::Restore(options) => backup::restore(server, &arguments.cluster, options).await,
         Verb::Seed(options) => standby::seed::run(server, options).await,
-        Verb::Cutover(options) => standby::cutover::run(server, &arguments.cluster, options).await,
+        Verb::Cutover(options) => Box::pin(standby::cutover::run(server, &arguments.cluster, options)).await,
         Verb::Errant(options) => errant::run(server, options).await,
         Verb::Sql(options) => sql::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,

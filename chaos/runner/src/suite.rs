@@ -179,7 +179,7 @@ pub(crate) fn report_dir(workspace: &Workspace) -> PathBuf {
 
 /// Runs a scenario and retries while the result is inconclusive.
 pub(crate) async fn run_with_retries(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
-    let mut outcome = run_once(project, scenario, was_whole).await;
+    let mut outcome = Box::pin(run_once(project, scenario, was_whole)).await;
     // The fault may have missed its phase, or the machine may have been busy.
     for _ in 1..MAX_ATTEMPTS {
         let Result::Inconclusive(why) = &outcome.result else {
@@ -188,7 +188,7 @@ pub(crate) async fn run_with_retries(project: &Project, scenario: &Scenario, was
         println!("inconclusive, retrying: {why}");
         outcome.earlier_tries.push(why.clone());
         let first = outcome;
-        outcome = run_once(project, scenario, first.has_recovered()).await;
+        outcome = Box::pin(run_once(project, scenario, first.has_recovered())).await;
         outcome.took_s += first.took_s;
         outcome.earlier_tries = first.earlier_tries;
     }

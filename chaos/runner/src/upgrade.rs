@@ -32,7 +32,7 @@ pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result
         fail_over_and_back(&group).await?;
         println!("\n== from {from} to {to}");
         // No retry: a second attempt would start from upgraded binaries.
-        let outcome = run_once(project, &scenario, true).await;
+        let outcome = Box::pin(run_once(project, &scenario, true)).await;
         println!("{outcome}");
         println!("\n== running {to}");
         fail_over_and_back(&group).await?;

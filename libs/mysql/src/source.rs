@@ -162,7 +162,9 @@ fn login_error(options: &MysqlOptions, error: ConnectError) -> SourceError {
         }
         ConnectError::Host(error) => SourceError::Unsuitable(error.to_string()),
         error if crate::group_access::is_certificate_rejected(&error) => SourceError::LoginRejected(error.to_string()),
-        error => SourceError::Unreachable(error.to_string()),
+        ConnectError::Credentials(_) | ConnectError::Timeout { .. } | ConnectError::Client { .. } => {
+            SourceError::Unreachable(error.to_string())
+        }
     }
 }
 

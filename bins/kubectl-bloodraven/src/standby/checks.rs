@@ -99,11 +99,19 @@ pub(crate) async fn for_doctor(
     }
     let mut found = Vec::from_iter(standby::status(group).and_then(|status| {
         let detail = format!("the source {}: {}: {}", status.address, status.state, status.message);
-        match status.state {
-            SourceState::Following => None,
-            SourceState::Connecting | SourceState::NeedsSeed | SourceState::SourceBehind => Some(Finding::note(detail)),
-            _ => Some(Finding::error(detail)),
-        }
+        let is_passing = [
+            SourceState::Connecting,
+            SourceState::NeedsSeed,
+            SourceState::SourceBehind,
+        ]
+        .contains(&status.state);
+        (status.state != SourceState::Following).then(|| {
+            if is_passing {
+                Finding::note(detail)
+            } else {
+                Finding::error(detail)
+            }
+        })
     }));
     let checked = async {
         check(

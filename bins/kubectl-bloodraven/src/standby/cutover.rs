@@ -114,7 +114,7 @@ async fn dry_run(server: &Server, group: &Group, request: &CutoverRequest) -> an
     let (verb, code) = match answer.state {
         CutoverState::Succeeded => ("succeed now", exit::SUCCESS),
         CutoverState::Waiting => ("wait", exit::UNFINISHED),
-        _ => ("be refused", exit::NOT_STARTED),
+        CutoverState::Failed | _ => ("be refused", exit::NOT_STARTED),
     };
     println!("a cutover of {} would {verb}: {}", group.key, answer.message);
     Ok(code)
@@ -172,7 +172,7 @@ pub(super) async fn follow(
             );
             Ok(exit::SUCCESS)
         }
-        _ => Ok(report_error(
+        CutoverState::Failed | _ => Ok(report_error(
             exit::NOT_STARTED,
             &format!("cutover failed, and the group is still a standby: {}", cutover.message),
         )),

@@ -115,7 +115,8 @@ impl SourceView {
         // A group that has followed this one holds copies of its accounts, and has other names for its own.
         let was_primary =
             super::status(group).and_then(|status| status.writes_stopped.as_ref()?.former_primary.as_ref());
-        if !self.colliding_accounts.is_empty() && !(self.is_in_group && was_primary.is_some()) {
+        let are_copies = self.is_in_group && was_primary.is_some();
+        if !self.colliding_accounts.is_empty() && !are_copies {
             return unsuitable(format!(
                 "the source has the accounts {}, so a change to them would lock this group's components out; rename them there, \
                  or give the group's accounts other names",

@@ -393,9 +393,11 @@ fn only_a_possible_holder_gets_a_promise() {
 fn weakened_semi_sync_is_restored() {
     let reads = |sidecar: &mut Sidecar, writable: bool| {
         let work = sidecar.handle(at(0), probed(0, writable, false));
-        work.into_iter().find_map(|work| match work {
-            Work::ReadSemiSync { with_status } => Some(with_status),
-            _ => None,
+        work.into_iter().find_map(|work| {
+            let Work::ReadSemiSync { with_status } = work else {
+                return None;
+            };
+            Some(with_status)
         })
     };
     let mut sidecar = start_sidecar(PersistedState::default());

@@ -192,6 +192,14 @@ impl Stack {
         Ok(())
     }
 
+    /// Replaces a component's binary from its next start, and the archiver's also for [`Stack::extract`]. `None` is the stack's own.
+    pub fn replace_program(&self, program: Component, path: Option<&Path>) {
+        let own = self.binary_dir.join(program.name());
+        for slot in self.lock().get_mut(&program).into_iter().flatten() {
+            path.unwrap_or(&own).clone_into(&mut slot.plan.path);
+        }
+    }
+
     /// The servers.
     #[must_use]
     pub fn lab(&self) -> &Lab {

@@ -121,17 +121,26 @@ impl Pair {
     ///
     /// # Errors
     /// As [`Stack::up`], or if the seed fails.
-    pub async fn up(mut options: StackOptions, mut standby: StackOptions) -> Result<Self, StackError> {
-        (options.lab.kube_owner, standby.lab.kube_owner) = (None, None);
+    pub async fn up(options: StackOptions, standby: StackOptions) -> Result<Self, StackError> {
+        let first = Box::pin(Self::start_first(options)).await?;
+        let second = first.start_standby(standby).await?;
+        second.seed(&[]).await?;
+        Ok(Self { first, second })
+    }
+
+    /// Starts a group that has an account for a standby, and can become one itself.
+    ///
+    /// # Errors
+    /// As [`Stack::up`].
+    pub async fn start_first(mut options: StackOptions) -> Result<Stack, StackError> {
+        options.lab.kube_owner = None;
         let first = Box::pin(Stack::provision(options)).await?;
         let credentials = first.lab.credentials();
         first.prepare_for_source(credentials).await?;
         first.start_components().await?;
         let primary = first.wait_until_settled().await?;
         execute(&first.lab, &primary, &create_follower(credentials)).await?;
-        let second = Box::pin(Stack::up_as_standby(standby, first.service(), credentials)).await?;
-        second.seed(&[]).await?;
-        Ok(Self { first, second })
+        Ok(first)
     }
 
     /// Starts the ledger's inserts and updates on whichever group accepts them.
@@ -147,6 +156,15 @@ impl Pair {
 }
 
 impl Stack {
+    /// Starts a group on another API server that has this one, from [`Pair::start_first`], as its source, and no data yet.
+    ///
+    /// # Errors
+    /// As [`Stack::up`].
+    pub async fn start_standby(&self, mut options: StackOptions) -> Result<Self, StackError> {
+        options.lab.kube_owner = None;
+        Box::pin(Self::up_as_standby(options, self.service(), self.lab.credentials())).await
+    }
+
     async fn up_as_standby(
         mut options: StackOptions,
         source: SocketAddr,

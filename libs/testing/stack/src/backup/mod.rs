@@ -3,7 +3,7 @@
 mod extract;
 mod operations;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bloodraven_lab::S3Server;
 pub use extract::{Extraction, PlainServer};
@@ -52,14 +52,6 @@ impl Stack {
             slot.plan
                 .arguments
                 .extend(["--set".to_owned(), format!("{key}={value}")]);
-        }
-    }
-
-    /// Replaces the archiver's binary from its next start, and for each later [`Stack::extract`]. `None` is the stack's own.
-    pub fn replace_archiver(&self, program: Option<&Path>) {
-        let own = self.binary_dir.join(Component::Backup.name());
-        for slot in self.lock().get_mut(&Component::Backup).into_iter().flatten() {
-            program.unwrap_or(&own).clone_into(&mut slot.plan.path);
         }
     }
 

@@ -71,7 +71,7 @@ async fn provision_hardened_stack(keys: &Path) -> TestResult<Stack> {
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_of_the_official_image_become_a_group() -> TestResult {
     let keys = make_certificates()?;
-    let stack = provision_hardened_stack(keys.path()).await?;
+    let stack = Box::pin(provision_hardened_stack(keys.path())).await?;
     let credentials = stack.lab().credentials().clone();
     let source = stack.lab().site("iad")?;
     let follow = format!(

@@ -18,7 +18,7 @@ async fn earlier_release_shares_the_archive() -> TestResult {
     let stack = start(options("backup-upgrade").with_backup(Storage::S3)).await?;
     enable_versioning(&stack).await?;
     stack.configure_archiver("backup.url", &format!("{}-earlier", stack.archive()?.url));
-    stack.replace_archiver(Some(&earlier));
+    stack.replace_program(Component::Backup, Some(&earlier));
     stack.restart(Component::Backup).await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 3).await?;
@@ -28,7 +28,7 @@ async fn earlier_release_shares_the_archive() -> TestResult {
     let request = make_mistake(&stack, PDX, "DELETE FROM app.orders").await?;
     stack.wait_until_archived().await?;
 
-    stack.replace_archiver(None);
+    stack.replace_program(Component::Backup, None);
     stack.restart(Component::Backup).await?;
     insert(&stack, PDX, 1).await?;
     stack.wait_until_archived().await?;
@@ -47,10 +47,10 @@ async fn earlier_release_shares_the_archive() -> TestResult {
 
     // The earlier release also relies on this to see that an archive is not abandoned.
     let idle = stack.wait_until_archived().await?;
-    stack.replace_archiver(Some(&earlier));
+    stack.replace_program(Component::Backup, Some(&earlier));
     assert_restores(&stack, &["--time", &idle.to_string()], &latest).await?;
 
-    stack.replace_archiver(None);
+    stack.replace_program(Component::Backup, None);
     restore(&stack, request).await?;
     assert_restored(&stack, &ALL_SITES, 5).await?;
     Ok(stack.down().await?)

@@ -1,11 +1,11 @@
 //! The three ways in which a standby gets its data.
 
-use bloodraven_stack::{OutsideServer, Stack, StackOptions, Storage};
+use bloodraven_stack::{OutsideServer, Pair, Stack, StackOptions, Storage};
 use bloodraven_types::backup::OperationKind;
 use bloodraven_types::latest::SourceState;
 use mysql_async::prelude::Queryable as _;
 
-use super::{ORDERS, STEP_TIMEOUT, check_follows, count_orders, cut_over, write_as_application};
+use super::{INSERT, ORDERS, STEP_TIMEOUT, check_follows, count_orders, cut_over, write_as_application};
 use crate::support::*;
 
 const SCHEMA: &str = r"
@@ -135,4 +135,33 @@ async fn a_clone_keeps_the_groups_accounts() -> TestResult {
     write_as_application(&stack).await?;
     stack.wait_until_settled().await?;
     Ok(stack.down().await?)
+}
+
+/// A standby that is restored from its source's archive continues from there, with the source's accounts and its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_from_the_sources_archive_seeds_a_standby() -> TestResult {
+    let options = |hint| StackOptions::for_test(hint).with_backup(Storage::Directory);
+    let first = Box::pin(Pair::start_first(options("archived"))).await?;
+    as_root(&first, "iad", &[ORDERS, "CREATE USER analyst"]).await?;
+    first.wait_until_archived().await?;
+    let mut archive = first.archive()?.clone();
+    archive.url.push_str("-standby");
+    let second = first
+        .start_standby(StackOptions::for_test("restored").with_backup(Storage::Existing(archive)))
+        .await?;
+    second.wait_for_source(SourceState::NeedsSeed).await?;
+    let restore = ["--confirm=orders", "--from", &first.archive()?.url];
+    second
+        .with_server_supervisor(second.run_verb("restore", &restore))
+        .await??;
+    as_root(&first, "iad", &["ALTER USER analyst ACCOUNT LOCK", INSERT]).await?;
+    second.wait_for_source(SourceState::Following).await?;
+    second.wait_until_replicating().await?;
+    second.take_over_from(&first).await?;
+    write_as_application(&second).await?;
+    catch_up(&second, "ord", &second.active_site().await?).await?;
+    assert_eq!(count_orders(&mut second.lab().mysql("ord").await?).await?, Some(3));
+    second.wait_until_archived().await?;
+    second.down().await?;
+    Ok(first.down().await?)
 }

@@ -1,0 +1,153 @@
+//! The decisions about a group that follows an outside source.
+
+use bloodraven_failover::standby::cutover::{Verdict, judge};
+use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record};
+use bloodraven_failover::view::ServerView;
+use bloodraven_types::annotation::STANDBY;
+use bloodraven_types::latest::{CutoverRequest, Group, SourceObservation, SourceSpec, SourceState};
+use bloodraven_types::{ServerUuid, SiteState};
+
+use crate::kit::groups::{orders, status_of};
+use crate::kit::{FRA, IAD, PDX, at, servers, site};
+
+const OUTSIDE: &str = "99999999-0000-4000-8000-000000000001";
+
+fn standby() -> Group {
+    let mut group = orders();
+    group.added_spec.source = Some(SourceSpec::new("legacy".to_owned(), 3306, "source".to_owned()));
+    record::begin(&mut group, &site(IAD), at(0));
+    group
+}
+
+/// A site with the source's first `count` transactions.
+fn view(name: &str, count: u32) -> ServerView {
+    let mut server = servers::detached(name);
+    server.gtid_executed = format!("{OUTSIDE}:1-{count}");
+    server.try_into().unwrap()
+}
+
+/// A read-only source with ten transactions.
+fn source(change: impl FnOnce(&mut SourceObservation)) -> SourceView {
+    let mut source = SourceObservation::new(OUTSIDE.parse::<ServerUuid>().unwrap(), "8.0.33".to_owned());
+    (source.read_only, source.gtid_executed) = (true, format!("{OUTSIDE}:1-10"));
+    change(&mut source);
+    source.try_into().unwrap()
+}
+
+/// Only a cutover of its generation ends a standby, and neither a removed source nor an invalid annotation does.
+#[test]
+fn only_a_cutover_ends_a_standby() {
+    for (generation, annotation, expected) in [
+        (None, None, None),
+        (Some(1), None, Some(1)),
+        (None, Some("following:2"), Some(2)),
+        (Some(1), Some("following:2"), Some(2)),
+        (None, Some("nonsense"), Some(0)),
+        (Some(2), Some("cut-over:2"), None),
+        (Some(1), Some("cut-over:2"), None),
+        (Some(3), Some("cut-over:2"), Some(3)),
+    ] {
+        let mut group = orders();
+        group.added_spec.source = generation.map(|generation| {
+            let mut source = standby().added_spec.source.unwrap();
+            source.generation = generation;
+            source
+        });
+        group
+            .annotations
+            .extend(annotation.map(|value| (STANDBY.to_owned(), value.to_owned())));
+        assert_eq!(standby::generation(&group), expected, "{generation:?}, {annotation:?}");
+    }
+    let mut stripped = standby();
+    stripped.added_spec.source = None;
+    assert_eq!(Mark::due(&stripped), Some(Mark::Following(1)));
+}
+
+/// A cutover proceeds unforced only from a read-only source with an equal GTID set, and never while the source is seen writable.
+#[test]
+fn a_cutover_needs_its_proof() {
+    let unreachable = Finding::new(SourceState::Unreachable, "no response");
+    let owned = source(|source| source.gtid_owned = format!("{OUTSIDE}:11"));
+    for (case, applied, source, expected) in [
+        ("equal", 10, Some(source(|_| {})), ["proven", "proven"]),
+        ("behind", 9, Some(source(|_| {})), ["catch up", "catch up"]),
+        ("committing", 10, Some(owned), ["catch up", "catch up"]),
+        ("ahead", 11, Some(source(|_| {})), ["refuse", "forced"]),
+        (
+            "writable",
+            10,
+            Some(source(|source| source.read_only = false)),
+            ["await", "await"],
+        ),
+        (
+            "writable and ahead",
+            11,
+            Some(source(|source| source.read_only = false)),
+            ["refuse", "await"],
+        ),
+        (
+            "replica",
+            10,
+            Some(source(|source| source.is_replica = true)),
+            ["refuse", "forced"],
+        ),
+        (
+            "group",
+            10,
+            Some(source(|source| source.is_in_group = true)),
+            ["refuse", "forced"],
+        ),
+        (
+            "no GTIDs",
+            10,
+            Some(source(|source| source.logs_gtids = false)),
+            ["refuse", "forced"],
+        ),
+        ("unreachable", 10, None, ["refuse", "forced"]),
+    ] {
+        let verdicts = [false, true].map(|accept_loss| {
+            let mut request = CutoverRequest::default();
+            request.accept_loss = accept_loss;
+            match judge(
+                &standby(),
+                &request,
+                &view(IAD, applied),
+                source.as_ref().ok_or(&unreachable),
+            ) {
+                Verdict::Proceed(outcome) if outcome.is_forced => "forced",
+                Verdict::Proceed(_) => "proven",
+                Verdict::CatchUp(_) => "catch up",
+                Verdict::AwaitSource(_) => "await",
+                Verdict::Wait(_) => "wait",
+                Verdict::Refuse(_) => "refuse",
+            }
+        });
+        assert_eq!(verdicts, expected, "{case}");
+    }
+}
+
+/// Transactions that the source has lost stay errant after it has used their GTIDs again.
+#[test]
+fn reused_gtids_do_not_end_a_divergence() {
+    let (mut group, head, lossy) = (standby(), view(IAD, 12), source(|_| {}));
+    let finding = standby::compare(&group, &head, &lossy, &lossy.errant(&group, &head)).unwrap();
+    assert_eq!(finding.state, SourceState::Diverged);
+    let mut followed = record::Followed::from(finding);
+    (followed.head, followed.source) = (Some(Box::new(head.clone())), Some(Box::new(lossy)));
+    record::observe(&mut group, &site(IAD), &followed, at(1));
+    let later = source(|source| source.gtid_executed = format!("{OUTSIDE}:1-20"));
+    assert_eq!(later.errant(&group, &head).to_string(), format!("{OUTSIDE}:11-12"));
+}
+
+/// A head that responds stays, and a lost one is replaced by a candidate even if another site is further.
+#[test]
+fn the_head_moves_only_when_it_is_lost() {
+    let mut group = standby();
+    let mut servers =
+        head::Servers::from([(IAD, 8), (PDX, 9), (FRA, 10)].map(|(name, count)| (site(name), view(name, count))));
+    assert_eq!(head::choose(&group, &servers), Some(&site(IAD)));
+    servers.remove(&site(IAD));
+    assert_eq!(head::choose(&group, &servers), Some(&site(IAD)), "one missed probe");
+    status_of(&mut group, IAD).state = SiteState::Unreachable;
+    assert_eq!(head::choose(&group, &servers), Some(&site(PDX)));
+}
