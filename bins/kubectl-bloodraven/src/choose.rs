@@ -48,7 +48,7 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
         let group = server.group(&options.group).await?;
         if standby::is_standby(&group) {
             eprintln!(
-                "no site was chosen: the group is a standby, and takes any PrimaryCandidate as its head; give {site} that role"
+                "no site was chosen: the group is a standby, which chooses its head among the sites with the role PrimaryCandidate; promote moves it"
             );
             return Ok(exit::NOT_STARTED);
         }

@@ -85,11 +85,7 @@ async fn check_servers(
     let mut sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
     for site in sites.facts.keys() {
         let answer = sites.client.query(site, SiteVariables::QUERY).await.unwrap_or_default();
-        let found = value(&answer, "server_id").zip(value(&answer, "lower_case"));
-        variables.extend(found.map(|(server_id, lower_case_table_names)| SiteVariables {
-            server_id,
-            lower_case_table_names,
-        }));
+        variables.extend(SiteVariables::new(|name| value(&answer, name)));
     }
     let survey = Survey {
         group,

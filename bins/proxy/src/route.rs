@@ -75,5 +75,6 @@ fn server_of(group: &Group, site: &SiteSpec) -> Primary {
     Primary {
         address: ServerAddress::client(group, site),
         uuid: status.and_then(|status| status.server_uuid),
+        is_head: bloodraven_failover::standby::is_standby(group),
     }
 }

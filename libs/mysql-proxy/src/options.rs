@@ -80,4 +80,6 @@ pub struct Primary {
     pub address: ServerAddress,
     /// The `server_uuid` to expect there, if it is known.
     pub uuid: Option<ServerUuid>,
+    /// Whether it is the head of a standby, which is read-only.
+    pub is_head: bool,
 }

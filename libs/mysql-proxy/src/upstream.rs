@@ -274,6 +274,7 @@ pub(crate) fn verify_primary(primary: &Primary, row: &Row) -> Result<(), Error> 
     }
     match row.number::<u8>(1)? {
         0 => Ok(()),
+        1 if primary.is_head => Ok(()),
         _ => Err(Error::UnusableServer(format!("{address} is read-only"))),
     }
 }

@@ -18,8 +18,8 @@ use crate::options::{ClientTls, MysqlOptions};
 /// The server's idle timeout for these sessions, in seconds. It exceeds any pause between two statements of a run.
 const WAIT_TIMEOUT_SECONDS: usize = 28_800;
 
-/// Maximum packet size. Setting it saves the client a query to the server.
-const MAX_PACKET_BYTES: usize = 64 * 1024 * 1024;
+/// The largest packet that a server can allow, which a copied row may need. Setting it saves the client a query to the server.
+const MAX_PACKET_BYTES: usize = 1 << 30;
 
 /// The size of the largest binary log event that a source sends.
 const MAX_EVENT_BYTES: usize = 1024 * 1024 * 1024;

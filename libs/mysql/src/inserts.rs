@@ -1,9 +1,12 @@
 //! Turns a result set of any size into `INSERT` statements that keep the bytes of each value.
 
+mod json;
+
 use mysql_async::consts::ColumnType;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{QueryResult, Row, TextProtocol, Value};
 
+pub use self::json::select_json;
 use crate::administrator::{Administrator, AdministratorError, query_error};
 use crate::connection::contain;
 use crate::login::LoginAttempt;
@@ -76,13 +79,33 @@ impl Inserts<'_> {
 }
 
 fn append_row(statement: &mut Vec<u8>, row: &Row) {
+    let (mut separator, mut json_strings) = (b'(', None);
     for (index, column) in row.columns_ref().iter().enumerate() {
-        statement.push(if index == 0 { b'(' } else { b',' });
         // The text protocol returns every value except NULL as bytes.
-        let Some(Value::Bytes(bytes)) = row.as_ref(index) else {
+        let bytes = if let Some(Value::Bytes(bytes)) = row.as_ref(index) {
+            Some(bytes)
+        } else {
+            None
+        };
+        if column.name_ref() == json::HINT.as_bytes() {
+            json_strings = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok()?.parse().ok());
+            continue;
+        }
+        statement.push(std::mem::replace(&mut separator, b','));
+        let strings = json_strings.take();
+        let Some(bytes) = bytes else {
             statement.extend(b"NULL");
             continue;
         };
+        if let Some(expression) = strings.and_then(|strings| json::to_expression(bytes, strings)) {
+            statement.extend(expression.as_bytes());
+            continue;
+        }
+        // As a string, the index of an ENUM could name a member.
+        if column.column_type() == ColumnType::MYSQL_TYPE_LONGLONG {
+            statement.extend(bytes);
+            continue;
+        }
         let is_json = column.column_type() == ColumnType::MYSQL_TYPE_JSON;
         statement.extend(if is_json { "_utf8mb4'" } else { "_binary'" }.as_bytes());
         for &byte in bytes {

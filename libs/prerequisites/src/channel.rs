@@ -29,7 +29,7 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
         return Vec::new();
     };
     if site == primary {
-        return check_primary(site, server).into_iter().collect();
+        return check_primary(view, site, server).into_iter().collect();
     }
     // An administrator may have stopped the applier before a statement that must not be applied.
     if fitness::is_paused(view.survey.group, site) {
@@ -47,8 +47,13 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
     }
 }
 
-fn check_primary(site: &SiteName, server: &Server) -> Option<Need> {
-    let channel = server.settings.channels.first()?;
+fn check_primary(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+    // The topology manager reports on the channel of a standby's head.
+    let channel = server
+        .settings
+        .channels
+        .first()
+        .filter(|_| !bloodraven_failover::standby::is_standby(view.survey.group))?;
     let detail = format!("the intended primary replicates from {}", channel.source);
     Some(Need::manual(Finding::error(detail).at_site(site).with_fix(
         "specify its source as the primary, or remove replication on this server (STOP REPLICA; RESET REPLICA ALL)",

@@ -50,6 +50,14 @@ impl Column {
         }
     }
 
+    fn selection(&self) -> String {
+        if self.kind == Kind::Json {
+            bloodraven_mysql::select_json(&self.name)
+        } else {
+            self.expression()
+        }
+    }
+
     const fn is_generated(&self) -> bool {
         matches!(self.kind, Kind::Stored | Kind::Virtual)
     }
@@ -97,7 +105,7 @@ impl Columns {
         skipped: u64,
     ) -> Result<Inserts<'a>> {
         let written = self.0.iter().filter(|column| !column.is_generated());
-        let values = Vec::from_iter(written.clone().map(Column::expression)).join(", ");
+        let values = Vec::from_iter(written.clone().map(Column::selection)).join(", ");
         let names = Vec::from_iter(written.map(|column| column.name.as_str())).join(", ");
         let query = format!(
             "SELECT {values} FROM {} USE INDEX () LIMIT {skipped}, {}",

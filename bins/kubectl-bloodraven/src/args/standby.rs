@@ -21,6 +21,9 @@ pub(crate) struct Seed {
     /// Replace the data that the group has.
     #[arg(long)]
     pub(crate) discard: bool,
+    /// Go on although a dump cannot copy this table (SCHEMA.TABLE) or user exactly. Repeat for more.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) accept_difference: Vec<String>,
     /// Connect to the source at this address, if this machine does not reach it at the one in the spec.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) source_address: Option<String>,

@@ -13,6 +13,7 @@ use bloodraven_types::latest::{Group, SourceSpec, SourceState};
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use k8s_openapi::api::core::v1::Secret;
 
+use super::accounts::SYSTEM_USERS;
 use super::parse_address;
 use super::sql::{self, Row, SYSTEM_SCHEMAS};
 use crate::api::Server;
@@ -114,11 +115,12 @@ pub(crate) async fn for_doctor(
         })
     }));
     let checked = async {
-        check(
-            &mut Source::new(server, group, address).await?.connect().await?,
-            servers,
-        )
-        .await
+        let mut source = Source::new(server, group, address).await?.connect().await?;
+        let mut found = check(&mut source, servers).await?;
+        // `check` reports an account that may not read the others.
+        let unusable = find_unusable_accounts(&mut source, servers).await.unwrap_or_default();
+        found.extend(unusable.into_iter().map(|(_, problem)| Finding::warning(problem)));
+        anyhow::Ok(found)
     };
     match checked.await {
         Ok(checked) => found.extend(checked),
@@ -132,26 +134,63 @@ pub(crate) async fn for_doctor(
 /// What a site must have in common with the source, or must not.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SiteVariables {
-    pub(crate) server_id: String,
-    pub(crate) lower_case_table_names: String,
+    server_id: String,
+    lower_case_table_names: String,
+    has_partial_revokes: bool,
+    /// The active authentication plugins, separated by commas.
+    plugins: String,
 }
 
 impl SiteVariables {
-    pub(crate) const QUERY: &str = "SELECT @@server_id AS server_id, @@lower_case_table_names AS lower_case";
+    pub(crate) const QUERY: &str = "SELECT @@server_id AS server_id, @@lower_case_table_names AS lower_case, @@partial_revokes AS partial_revokes, \
+        GROUP_CONCAT(plugin_name) AS plugins FROM information_schema.plugins WHERE plugin_type = 'AUTHENTICATION' AND plugin_status = 'ACTIVE'";
 
-    pub(super) async fn read(site: &mut Administrator) -> anyhow::Result<Self> {
-        let row = sql::row(site, Self::QUERY).await?;
-        Ok(Self {
-            server_id: row.get("server_id").to_owned(),
-            lower_case_table_names: row.get("lower_case").to_owned(),
+    /// Takes the columns of [`Self::QUERY`].
+    pub(crate) fn new(column: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        Some(Self {
+            server_id: column("server_id")?,
+            lower_case_table_names: column("lower_case")?,
+            has_partial_revokes: column("partial_revokes")? == "1",
+            plugins: column("plugins")?,
         })
     }
+
+    pub(super) async fn read(site: &mut Administrator) -> anyhow::Result<Option<Self>> {
+        let row = sql::row(site, Self::QUERY).await?;
+        Ok(Self::new(|name| Some(row.get(name).to_owned())))
+    }
+}
+
+/// The source's users whose authentication plugin a site lacks, each with that problem.
+pub(super) async fn find_unusable_accounts(
+    source: &mut Administrator,
+    servers: &[SiteVariables],
+) -> anyhow::Result<Vec<(String, String)>> {
+    let accounts = sql::rows(
+        source,
+        &format!("SELECT DISTINCT user, plugin FROM mysql.user WHERE user NOT IN {SYSTEM_USERS} AND user <> 'root'"),
+    )
+    .await?;
+    let is_unusable = |account: &&Row| {
+        servers
+            .iter()
+            .any(|site| !site.plugins.split(',').any(|plugin| plugin == account.get("plugin")))
+    };
+    let describe = |account: &Row| {
+        let (user, plugin) = (account.get("user"), account.get("plugin"));
+        let problem = format!(
+            "the source's user {user} has the authentication plugin {plugin}, which the group lacks, so it cannot be copied, and a \
+             change to it would stop replication; give it caching_sha2_password there, or enable the plugin in the group"
+        );
+        (user.to_owned(), problem)
+    };
+    Ok(accounts.iter().filter(is_unusable).map(describe).collect())
 }
 
 /// The checks that the topology manager does not make. An error rules out a seed.
 pub(super) async fn check(source: &mut Administrator, servers: &[SiteVariables]) -> anyhow::Result<Vec<Finding>> {
     let settings = "SELECT VERSION() AS version, @@gtid_mode AS gtid_mode, @@GLOBAL.binlog_format AS format, @@server_id AS server_id, \
-                    @@binlog_expire_logs_seconds AS retention, @@lower_case_table_names AS lower_case";
+                    @@binlog_expire_logs_seconds AS retention, @@lower_case_table_names AS lower_case, @@partial_revokes AS partial_revokes";
     let settings = sql::row(source, settings).await?;
     let privileges = sql::global_privileges(source).await?;
     let lacks = |name: &&str| !privileges.iter().any(|own| own == name);
@@ -243,6 +282,11 @@ fn check_settings(settings: &Row, servers: &[SiteVariables]) -> Vec<Finding> {
             site.lower_case_table_names
         );
         found.push(Finding::error(detail).with_fix("initialize the group's servers with the source's value"));
+    }
+    if settings.get("partial_revokes") == "1" && servers.iter().any(|site| !site.has_partial_revokes) {
+        let detail =
+            "the source has partial_revokes=ON and the group does not, so accounts would keep revoked privileges";
+        found.push(Finding::error(detail).with_fix("set partial_revokes=ON on the group's servers"));
     }
     // The servers of the chart have `replicate_same_server_id`, which no query shows.
     if servers.iter().any(|site| site.server_id == settings.get("server_id")) {

@@ -54,7 +54,7 @@ pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Cutover) -
 pub(super) fn new_request(group: &Group, options: &Cutover) -> anyhow::Result<CutoverRequest> {
     let mut request = CutoverRequest::default();
     request.id = format!("{:016x}", getrandom::u64().context("generating the request's ID")?);
-    request.generation = standby::next_generation(group);
+    (request.generation, request.time) = (standby::next_generation(group), Some(crate::clock::now()));
     (request.timeout, request.accept_loss) = (Some(ConfigDuration::new(options.timeout)), options.accept_loss);
     Ok(request)
 }

@@ -8,10 +8,10 @@ use bloodraven_mysql::{Administrator, AdministratorError};
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::counted;
 
-use super::accounts::{Accounts, Existing};
+use super::accounts::Accounts;
 use super::checks::Source;
-use super::snapshot;
 use super::sql::{self, SYSTEM_SCHEMAS, identifier};
+use super::{Accepted, rows, snapshot};
 use crate::promote::print_progress;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,6 +37,8 @@ struct Object {
     created: String,
     /// The session's settings for its definition. `None` if the account may not read that.
     settings: Option<String>,
+    /// The collation that its schema had when it was created, which its variables still use.
+    schema_collation: String,
     definition: String,
 }
 
@@ -47,30 +49,44 @@ pub(super) struct Dump {
     schemas: Vec<(String, String)>,
     objects: Vec<Object>,
     accounts: Accounts,
+    accepted: Accepted,
     /// The transactions in the snapshot.
     pub(super) executed: GtidSet,
 }
 
 impl Dump {
     /// Reads the definitions and opens the snapshot, before the head is changed.
-    pub(super) async fn begin(source: &Source) -> anyhow::Result<Self> {
-        let mut session = source.connect().await?;
+    pub(super) async fn begin(source: &Source, accepted: Accepted) -> anyhow::Result<Self> {
+        let (mut session, mut reader) = (source.connect().await?, source.connect().await?);
         session.query(SOURCE_SETTINGS).await?;
         let (schemas, objects) = (read_schemas(&mut session).await?, read_objects(&mut session).await?);
-        let accounts = Accounts::read(&mut session)
-            .await
-            .context("cannot read the source's accounts")?;
-        let tables: Vec<String> = objects
-            .iter()
-            .filter(|object| object.is_table())
-            .map(Object::quoted)
-            .collect();
+        let tables = || objects.iter().filter(|object| object.is_table());
+        for table in tables().filter(|table| table.may_have_lost_characters()) {
+            let problem = format!(
+                "MySQL may have replaced emoji with ? in the definition of {}, which only a clone would keep",
+                table.full_name()
+            );
+            eprintln!("warning: {}", accepted.require(&table.full_name(), problem)?);
+        }
+        let tables: Vec<String> = tables().map(Object::quoted).collect();
+        let mut read_accounts = async || {
+            Accounts::read(&mut reader)
+                .await
+                .context("cannot read the source's accounts")
+        };
+        let accounts = read_accounts().await?;
         let executed = snapshot::begin(&mut session, source, &tables).await?;
+        // A snapshot does not cover accounts.
+        ensure!(
+            accounts == read_accounts().await?,
+            "the source's accounts were changed just now; run this command again"
+        );
         Ok(Self {
             session,
             schemas,
             objects,
             accounts,
+            accepted,
             executed,
         })
     }
@@ -93,7 +109,7 @@ impl Dump {
                 .await?;
         }
         let (tables, others): (Vec<&Object>, Vec<&Object>) = self.objects.iter().partition(|object| object.is_table());
-        let (mut rows, mut reported) = (0, Instant::now());
+        let (mut rows, mut reported, mut warnings) = (0, Instant::now(), Vec::new());
         for (index, table) in tables.iter().enumerate() {
             let mut report = |copied: u64| {
                 rows += copied;
@@ -105,16 +121,29 @@ impl Dump {
                     );
                 }
             };
-            let copied = copy_table(&mut self.session, head, table, &mut report).await;
-            copied.with_context(|| format!("cannot copy {}.{}", table.schema, table.name))?;
+            let copied = async {
+                create_table(head, table).await?;
+                rows::copy(&mut self.session, head, (&table.schema, &table.name), &mut report).await
+            };
+            let different = copied
+                .await
+                .with_context(|| format!("cannot copy {}", table.full_name()))?;
+            if !different.is_empty() {
+                let problem = format!(
+                    "the copy of {} has other values in {}",
+                    table.full_name(),
+                    different.join(", ")
+                );
+                warnings.push(self.accepted.require(&table.full_name(), problem)?);
+            }
         }
         print_progress(
             start,
             &format!("copied {} of {}", counted(rows, "row"), counted(tables.len(), "table")),
         );
-        let mut warnings = create_others(head, others).await?;
+        warnings.extend(create_others(head, others).await?);
         head.query("SET SESSION sql_mode = ''").await?;
-        warnings.extend(self.accounts.write(head, Existing::KeepGlobal).await?);
+        warnings.extend(self.accounts.replace_foreign(head, &self.accepted).await?);
         for (schema, _) in self
             .schemas
             .iter()
@@ -150,6 +179,26 @@ impl Object {
 
     fn quoted(&self) -> String {
         format!("{}.{}", identifier(&self.schema), identifier(&self.name))
+    }
+
+    fn full_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
+    /// `SHOW CREATE TABLE` prints a character outside of utf8mb3 as one question mark in an ENUM or SET, and as four in an expression.
+    fn may_have_lost_characters(&self) -> bool {
+        let is_wide = ["utf8mb4", "utf16", "utf32", "gb18030"]
+            .iter()
+            .any(|charset| self.definition.contains(charset));
+        let mut lines = self
+            .definition
+            .lines()
+            .map(|line| line.split(" COMMENT").next().unwrap_or(line));
+        is_wide
+            && lines.any(|line| {
+                let members = line.split_once("` enum(").or(line.split_once("` set("));
+                line.contains("????") || members.is_some_and(|(_, members)| members.contains('?'))
+            })
     }
 
     /// The object without the value of its `AUTO_INCREMENT` counter.
@@ -198,6 +247,7 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
             name,
             created,
             settings: None,
+            schema_collation: String::new(),
             definition: String::new(),
         };
         // Without a current schema, the definition of a view names every schema.
@@ -205,6 +255,7 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
             Ok(shown) => {
                 let column = format!("create {}", object.kind.to_lowercase());
                 object.definition = [shown.get(&column), shown.get("sql original statement")].concat();
+                shown.get("database collation").clone_into(&mut object.schema_collation);
                 let names = ["sql_mode", "collation_connection", "time_zone"];
                 let settings = names
                     .iter()
@@ -230,52 +281,28 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
     Ok(objects)
 }
 
-async fn copy_table(
-    source: &mut Administrator,
-    head: &mut Administrator,
-    table: &Object,
-    report: &mut impl FnMut(u64),
-) -> anyhow::Result<()> {
-    let name = table.quoted();
+/// Creates an empty table, and its general tablespaces.
+async fn create_table(head: &mut Administrator, table: &Object) -> anyhow::Result<()> {
+    /// `ER_TABLESPACE_EXISTS`.
+    const EXISTS: u16 = 1813;
+    let options = table.definition.split_once("\n) ").map_or("", |(_, options)| options);
+    let names = options
+        .split("TABLESPACE ")
+        .skip(1)
+        .filter_map(|rest| Some(rest.trim_start_matches("= ").strip_prefix('`')?.split_once('`')?.0));
+    for name in names.filter(|name| !name.starts_with("innodb_") && *name != "mysql") {
+        match head.query(&format!("CREATE TABLESPACE {}", identifier(name))).await {
+            Ok(_) | Err(AdministratorError::Refused { code: EXISTS, .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     head.query(&format!(
-        "USE {}; DROP TABLE IF EXISTS {name}",
-        identifier(&table.schema)
+        "USE {}; DROP TABLE IF EXISTS {}",
+        identifier(&table.schema),
+        table.quoted()
     ))
     .await?;
     head.query(&table.definition).await?;
-    let columns = format!(
-        "SELECT column_name AS name, data_type AS type FROM information_schema.columns WHERE table_schema = {} AND table_name = {} \
-         AND generation_expression = '' ORDER BY ordinal_position",
-        quoted(&table.schema),
-        quoted(&table.name)
-    );
-    let columns = sql::rows(head, &columns).await?;
-    let names: Vec<String> = columns.iter().map(|column| identifier(column.get("name"))).collect();
-    // The text of a FLOAT has only six digits.
-    let value = |(column, name): (&sql::Row, &String)| {
-        if column.get("type") == "float" {
-            format!("{name} + 0e0")
-        } else {
-            name.clone()
-        }
-    };
-    let values: Vec<String> = columns.iter().zip(&names).map(value).collect();
-    // The rollback releases the table's metadata lock, behind which DDL and then all of its queries would wait.
-    source.query("SAVEPOINT copied").await?;
-    let (select, insert) = (
-        format!("SELECT {} FROM {name}", values.join(", ")),
-        format!("INSERT INTO {name} ({}) VALUES", names.join(", ")),
-    );
-    let mut inserts = source.read_as_inserts(&select, insert).await?;
-    let mut next = inserts.read().await?;
-    while let Some(insert) = next {
-        let (read, written) = tokio::join!(inserts.read(), head.execute(&insert.statement));
-        written?;
-        report(insert.rows);
-        next = read?;
-    }
-    drop(inserts);
-    source.query("ROLLBACK TO SAVEPOINT copied").await?;
     Ok(())
 }
 
@@ -302,7 +329,18 @@ async fn create_others(head: &mut Administrator, mut objects: Vec<&Object>) -> a
                 identifier(&object.schema)
             ))
             .await?;
-            match head.query(&object.definition).await {
+            let current = sql::row(head, "SELECT @@collation_database").await?;
+            let is_changed = !object.schema_collation.is_empty() && object.schema_collation != current.only();
+            if is_changed {
+                head.query(&format!("ALTER SCHEMA COLLATE {}", quoted(&object.schema_collation)))
+                    .await?;
+            }
+            let created = head.query(&object.definition).await;
+            if is_changed {
+                head.query(&format!("ALTER SCHEMA COLLATE {}", quoted(current.only())))
+                    .await?;
+            }
+            match created {
                 Ok(_) => {}
                 Err(error @ AdministratorError::Refused { .. }) => failures.push((object, error)),
                 Err(error) => return Err(error.into()),

@@ -15,7 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::standby::{self, series};
 use bloodraven_types::annotation::CUTOVER;
-use bloodraven_types::latest::{CutoverRequest, CutoverState, Group, SourceSpec, SourceState, WritesStopped};
+use bloodraven_types::latest::{CutoverRequest, CutoverState, Group, SourceSpec, SourceState};
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use serde_json::json;
 
@@ -48,8 +48,22 @@ pub(super) async fn run(server: &Server, cluster: &Cluster, options: &Cutover, n
             options.group
         )
     })?;
-    if !standby::is_standby(&second) && standby::is_standby(&first) && follows(&first, &second) != Some(false) {
-        return cutover::await_primary(server, &options.group, &format!("{} has yielded already", first.key)).await;
+    let (old, new) = (
+        format!("{} at {}", first.key, first_server.address()),
+        format!("{} at {}", second.key, server.address()),
+    );
+    let is_unrelated = follows(&first, &second) == Some(false) && follows(&second, &first) != Some(true);
+    if !standby::is_standby(&second) && has_yielded(&first) && !is_unrelated {
+        if let Some(address) = other.back_address.as_deref().filter(|_| !options.dry_run) {
+            let (host, port) = parse_address(address)?;
+            point_at(
+                &first_server,
+                name,
+                &json!({ "source": { "host": host, "port": port } }),
+            )
+            .await?;
+        }
+        return cutover::await_primary(server, &options.group, &format!("{old} has yielded already")).await;
     }
     let mut request = cutover::new_request(&second, options)?;
     let back = match check(server, &first_server, &first, &second, options).await {
@@ -63,67 +77,106 @@ pub(super) async fn run(server: &Server, cluster: &Cluster, options: &Cutover, n
     };
     if options.dry_run {
         println!(
-            "{} would be fenced, {} cut over, and the first would then follow {}",
-            first.key,
-            second.key,
+            "{old} would be fenced, {new} cut over, and the first would then follow {}",
             back.address()
         );
         return Ok(exit::SUCCESS);
     }
 
     let start = Instant::now();
-    yield_to(&first_server, &first, &back, &request).await?;
+    if let Err(problem) = yield_to(&first_server, &first, &back, &request).await? {
+        return Ok(report_error(
+            exit::NOT_STARTED,
+            &format!("nothing was changed: {old} {problem}"),
+        ));
+    }
     print_progress(
         start,
-        &format!("fencing {}; if this command is interrupted, run it again", first.key),
+        &format!("fencing {old}; if this command is interrupted, run it again"),
     );
-    let is_complete = |stopped: &&WritesStopped| {
-        stopped.gtid_executed.is_some() || stopped.former_primary.is_none() || options.accept_loss
-    };
-    let stopped = wait_for(&first_server, name, options.timeout, |group| {
-        standby::status(group)?
-            .writes_stopped
-            .as_ref()
-            .filter(is_complete)
-            .cloned()
-    });
     let undo = format!(
-        "Neither group accepts writes. Run this command again, or the opposite one to make {} writable again",
-        first.key
+        "Neither group may accept writes now. Run this command again, or the opposite one to make {old} writable again"
     );
-    let Some(stopped) = stopped.await? else {
-        let problem = format!(
-            "the last primary of {} has not been seen behind its fence; --accept-loss does without it. {undo}",
-            first.key
-        );
-        return Ok(report_error(exit::OPERATION_FAILED, &problem));
+    let taken_over = async {
+        request.source_gtid_set = Some(await_fence(&first_server, name, options, start).await?);
+        request.time = Some(crate::clock::now());
+        cutover::write_request(server, &second, CUTOVER, Some(&request)).await?;
+        cutover::follow(server, &second, &request, true).await
     };
-    request.source_gtid_set = Some(stopped.gtid_executed.unwrap_or_default());
-    cutover::write_request(server, &second, CUTOVER, Some(&request)).await?;
-    match cutover::follow(server, &second, &request, true).await? {
-        exit::SUCCESS => {}
-        exit::NOT_STARTED => return Ok(report_error(exit::OPERATION_FAILED, &undo)),
-        code => return Ok(code),
+    match Box::pin(taken_over).await {
+        Ok(exit::SUCCESS) => {}
+        Ok(exit::NOT_STARTED) => return Ok(report_error(exit::OPERATION_FAILED, &undo)),
+        Ok(code) => return Ok(code),
+        Err(error) => return Ok(report_error(exit::OPERATION_FAILED, &format!("{error:#}. {undo}"))),
     }
     let followed = wait_for(&first_server, name, RESPONSE_TIMEOUT / 3, |group| {
         (standby::status(group)?.state == SourceState::Following).then_some(())
     });
     if followed.await?.is_some() {
-        println!("{} follows {}", first.key, back.address());
+        println!("{old} follows {}", back.address());
     } else {
         let now = first_server.group(name).await?;
         let cause = standby::status(&now)
             .map(|status| status.message.as_str())
             .unwrap_or_default();
-        eprintln!("warning: {} does not follow {} yet: {cause}", first.key, back.address());
+        eprintln!(
+            "warning: {old} does not follow {} yet: {cause}. To correct the address, run this command again",
+            back.address()
+        );
     }
     Ok(exit::SUCCESS)
 }
 
+/// Waits until the first group's writes have stopped, and returns the GTID set of its last primary.
+async fn await_fence(server: &Server, name: &str, options: &Cutover, start: Instant) -> anyhow::Result<String> {
+    let mut obstacle =
+        "the main group's last primary has not been seen behind its fence; --accept-loss does without it".to_owned();
+    let stopped = wait_for(server, name, options.timeout, |group| {
+        let stopped = standby::status(group)?.writes_stopped.as_ref()?;
+        if let Some(xid) = stopped.prepared_xa.as_ref().filter(|xid| !obstacle.contains(*xid)) {
+            obstacle = format!(
+                "the main group has the prepared XA transaction {xid}; commit it or roll it back there, which its fence allows"
+            );
+            print_progress(start, &obstacle);
+        }
+        let is_complete = stopped.gtid_executed.is_some() || stopped.former_primary.is_none() || options.accept_loss;
+        is_complete.then(|| stopped.gtid_executed.clone().unwrap_or_default())
+    });
+    stopped.await?.context(obstacle)
+}
+
+/// Whether this command has made the group a standby.
+fn has_yielded(group: &Group) -> bool {
+    standby::is_standby(group)
+        && group
+            .annotation(CUTOVER)
+            .is_some_and(|value| CutoverRequest::parse(value).is_ok_and(|mark| mark.yields))
+}
+
+/// Corrects the address of a group that has yielded.
+async fn point_at(server: &Server, name: &str, spec: &serde_json::Value) -> anyhow::Result<()> {
+    for _ in 0..MAX_ATTEMPTS {
+        let group = server.group(name).await?;
+        let mark = group
+            .annotation(CUTOVER)
+            .filter(|_| has_yielded(&group))
+            .context("another cutover has changed the main group meanwhile")?;
+        if server
+            .patch_spec_and_annotation(&group, spec.clone(), (CUTOVER, mark.to_owned()), false)
+            .await?
+            .is_some()
+        {
+            return Ok(());
+        }
+    }
+    bail!(CONFLICT_MESSAGE)
+}
+
 /// Whether the server that a standby last saw at its source's address is a site of `other`. `None` if it has seen none.
 fn follows(standby: &Group, other: &Group) -> Option<bool> {
-    let seen = standby::status(standby)?.server_uuid?;
-    Some(other.status.sites.iter().any(|site| site.server_uuid == Some(seen)))
+    let seen = standby.added_status.source.as_ref()?.server_uuid?;
+    let has = |group: &Group| group.status.sites.iter().any(|site| site.server_uuid == Some(seen));
+    (!has(standby)).then(|| has(other))
 }
 
 /// Finds what would make the move fail before anything is fenced. Returns the first group's `spec.source`.
@@ -138,32 +191,24 @@ async fn check(
         first.uid != second.uid,
         "--from names this group itself; pass --from-context or --from-namespace"
     );
-    let forward =
-        standby::source_spec(second).with_context(|| format!("{} is not a standby with a spec.source", second.key))?;
-    let status = standby::status(second).context("the group has no head yet")?;
+    let forward = standby::source_spec(second).context("this group is not a standby with a spec.source")?;
+    let status = standby::status(second).context("this group is only becoming a standby; retry in a moment")?;
     // After an interrupted move, the group that yielded may not have reached the other one.
-    let has_yielded = second
-        .annotation(CUTOVER)
-        .is_some_and(|value| CutoverRequest::parse(value).is_ok_and(|mark| mark.yields));
-    let is_undo = has_yielded && follows(first, second) == Some(true) && follows(second, first) != Some(false);
+    let is_undo = has_yielded(second) && follows(first, second) == Some(true) && follows(second, first) != Some(false);
     ensure!(
         is_undo || follows(second, first) == Some(true),
-        "{} does not follow {}: {}",
-        second.key,
-        first.key,
+        "this group does not follow the one in --from: {}",
         status.message
     );
     if standby::is_standby(first) {
         ensure!(
             follows(first, second) != Some(false),
-            "{} is itself the standby of another source",
-            first.key
+            "the group in --from is itself the standby of another source"
         );
     } else {
         ensure!(
             status.state == SourceState::Following,
-            "{} does not replicate at the moment: {}",
-            second.key,
+            "this group does not replicate at the moment: {}",
             status.message
         );
         let limit = second.spec.planned_failover.max_lag_at_fence;
@@ -171,13 +216,11 @@ async fn check(
             status
                 .seconds_behind_source
                 .is_some_and(|lag| lag <= limit.get().as_secs()),
-            "{} lags by more than spec.plannedFailover.maxLagAtFence ({limit}), and writes would pause for that long",
-            second.key
+            "this group lags by more than spec.plannedFailover.maxLagAtFence ({limit}), and writes would pause for that long"
         );
         ensure!(
             first.spec.write_lease.enabled,
-            "{} has no write lease, which a standby needs",
-            first.key
+            "the main group has no write lease, which a standby needs"
         );
         let mut probe = cutover::new_request(second, options)?;
         probe.source_gtid_set = Some(String::new());
@@ -223,6 +266,10 @@ fn back_source(first: &Group, second: &Group, forward: &SourceSpec, options: &Cu
     if let Some(address) = address {
         (back.host, back.port) = address;
     }
+    // Services in two clusters can have the same name.
+    if back.address() == forward.address() {
+        eprintln!("warning: --back-address is the address at which this group reaches the main group");
+    }
     if let Some(secret) = &options.other.back_secret {
         back.secret_name.clone_from(secret);
     }
@@ -244,37 +291,33 @@ fn back_source(first: &Group, second: &Group, forward: &SourceSpec, options: &Cu
     Ok(back)
 }
 
-/// Makes the first group a standby that yields, in one write.
-async fn yield_to(server: &Server, known: &Group, back: &SourceSpec, request: &CutoverRequest) -> anyhow::Result<()> {
+/// Makes the first group a standby that yields, in one write. The inner error says why it was left as it is.
+async fn yield_to(
+    server: &Server,
+    known: &Group,
+    back: &SourceSpec,
+    request: &CutoverRequest,
+) -> anyhow::Result<Result<(), &'static str>> {
     let mut mark = CutoverRequest::default();
     (mark.id, mark.generation, mark.yields) = (request.id.clone(), back.generation, true);
     for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&known.key.name).await?;
-        let is_same = group.uid == known.uid && standby::generation(&group) == standby::generation(known);
-        ensure!(
-            is_same,
-            "nothing was changed: another cutover has changed {} meanwhile",
-            group.key
-        );
-        let holder = claim::holder(&group);
-        let is_idle = holder == Claim::Free && claim::live_run(&group).is_none() || standby::is_standby(&group);
-        ensure!(
-            is_idle,
-            "nothing was changed: {} is busy with a failover or another operation ({holder})",
-            group.key
-        );
+        if group.uid != known.uid || standby::generation(&group) != standby::generation(known) {
+            return Ok(Err("was changed by another cutover meanwhile"));
+        }
+        if !standby::is_standby(&group) && (claim::holder(&group) != Claim::Free || claim::live_run(&group).is_some()) {
+            return Ok(Err("is busy with a failover or another operation"));
+        }
         let patch = |dry_run| {
             server.patch_spec_and_annotation(&group, json!({ "source": back }), (CUTOVER, mark.to_string()), dry_run)
         };
         // An older CRD would drop the field without an error.
         let Some(tried) = patch(true).await? else { continue };
-        ensure!(
-            tried.added_spec.source.is_some(),
-            "nothing was changed: the CRD of {} has no spec.source; upgrade Bloodraven there",
-            group.key
-        );
+        if tried.added_spec.source.is_none() {
+            return Ok(Err("has a CRD without spec.source; upgrade Bloodraven there"));
+        }
         if patch(false).await?.is_some() {
-            return Ok(());
+            return Ok(Ok(()));
         }
     }
     bail!(CONFLICT_MESSAGE)

@@ -5,6 +5,7 @@ pub(crate) mod checks;
 pub(crate) mod cutover;
 mod dump;
 mod handover;
+mod rows;
 pub(crate) mod seed;
 mod snapshot;
 mod sql;
@@ -13,11 +14,26 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bloodraven_failover::standby;
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{CutoverState, Group};
 use bloodraven_types::text::counted;
 use futures::StreamExt as _;
 
 use crate::api::Server;
+
+/// The tables and accounts whose copy may differ.
+#[derive(Clone, Debug)]
+struct Accepted(Vec<String>);
+
+impl Accepted {
+    /// Returns the problem as a warning if it is accepted, and otherwise as an error.
+    fn require(&self, name: &str, problem: String) -> anyhow::Result<String> {
+        anyhow::ensure!(
+            self.0.iter().any(|accepted| accepted == name),
+            "{problem}; to go on regardless, pass --accept-difference {name:?}"
+        );
+        Ok(problem)
+    }
+}
 
 /// Watches a group until `find` returns something. `None` after `limit`.
 async fn wait_for<T>(
@@ -64,12 +80,19 @@ pub(crate) fn describe_source(group: &Group) -> Option<String> {
         .map(|seconds| format!(", {seconds}s behind"));
     let missing = status.missing_transactions.filter(|count| *count > 0);
     let missing = missing.map(|count| format!(", lacks {}", counted(count, "transaction")));
+    let waiting = status
+        .cutover
+        .as_ref()
+        .filter(|cutover| cutover.state == CutoverState::Waiting);
     Some(format!(
-        "{} ({}{}{})",
+        "{} ({}{}{}){}",
         status.address,
         status.state,
         lag.unwrap_or_default(),
-        missing.unwrap_or_default()
+        missing.unwrap_or_default(),
+        waiting
+            .map(|cutover| format!("; a cutover waits: {}", cutover.message))
+            .unwrap_or_default()
     ))
 }
 

@@ -1,11 +1,12 @@
 //! Opens a snapshot of the source whose GTID set is known exactly, without the privilege for a global lock.
 //!
 //! A transaction owns its GTID from before its rows become visible until the GTID is in `gtid_executed`. So if that set is the
-//! same before and after the snapshot, and no GTID is owned in between, the snapshot has exactly that set.
+//! same before and after the snapshot, and no GTID is owned in between, the snapshot has exactly that set. The
+//! exception is a prepared XA transaction, whose GTID is in the set while its rows are invisible.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 
@@ -18,8 +19,35 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Begins a transaction in `session`, and returns its GTID set. `tables` are quoted names.
 pub(super) async fn begin(session: &mut Administrator, source: &Source, tables: &[String]) -> anyhow::Result<GtidSet> {
-    if let Some(executed) = search(session, SEARCH_DURATION).await? {
+    let lists_xa = sql::global_privileges(session)
+        .await?
+        .iter()
+        .any(|name| name == "XA_RECOVER_ADMIN");
+    let executed = find(session, source, tables, lists_xa).await?;
+    // A transaction that was prepared before a restart has locks, but no thread.
+    let signs = "SHOW GLOBAL STATUS WHERE variable_name = 'Com_xa_prepare' AND value > 0; \
+                 SELECT 1 FROM performance_schema.data_locks WHERE IFNULL(thread_id, 0) = 0 LIMIT 1";
+    ensure!(
+        lists_xa || sql::rows(session, signs).await?.is_empty(),
+        "the source uses XA transactions, and a dump would lose a prepared one; GRANT XA_RECOVER_ADMIN ON *.* to its account"
+    );
+    Ok(executed)
+}
+
+async fn find(
+    session: &mut Administrator,
+    source: &Source,
+    tables: &[String],
+    lists_xa: bool,
+) -> anyhow::Result<GtidSet> {
+    if let Some(executed) = search(session, SEARCH_DURATION, lists_xa).await? {
         return Ok(executed);
+    }
+    if lists_xa && let Some(prepared) = sql::rows(session, "XA RECOVER CONVERT XID").await?.first() {
+        bail!(
+            "the source has the prepared XA transaction {}, which a dump would lose; commit it or roll it back",
+            prepared.get("data")
+        );
     }
     let busy = "the source commits without a pause, so no snapshot has a known GTID set";
     let mut locker = source.connect().await?;
@@ -35,7 +63,7 @@ pub(super) async fn begin(session: &mut Administrator, source: &Source, tables: 
         )
     };
     locker.query(&lock).await.with_context(advice)?;
-    let executed = search(session, Duration::from_secs(1)).await;
+    let executed = search(session, Duration::from_secs(1), lists_xa).await;
     locker.close().await;
     match executed? {
         Some(executed) => Ok(executed),
@@ -43,15 +71,18 @@ pub(super) async fn begin(session: &mut Administrator, source: &Source, tables: 
     }
 }
 
-async fn search(session: &mut Administrator, limit: Duration) -> anyhow::Result<Option<GtidSet>> {
-    const ATTEMPT: &str = "SET @before = @@GLOBAL.gtid_executed; START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY; \
-                           SET @owned = @@GLOBAL.gtid_owned; \
-                           SELECT @before AS executed, @owned = '' AND @before = @@GLOBAL.gtid_executed AS is_exact";
+async fn search(session: &mut Administrator, limit: Duration, lists_xa: bool) -> anyhow::Result<Option<GtidSet>> {
+    let attempt = format!(
+        "SET @before = @@GLOBAL.gtid_executed; START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY; {} SET @owned = @@GLOBAL.gtid_owned; \
+         SELECT @before AS executed, @owned = '' AND @before = @@GLOBAL.gtid_executed AS is_exact",
+        if lists_xa { "XA RECOVER CONVERT XID;" } else { "" }
+    );
     let end = Instant::now() + limit;
     while Instant::now() < end {
-        let attempt = sql::row(session, ATTEMPT).await?;
-        if attempt.get("is_exact") == "1" {
-            return Ok(Some(attempt.get("executed").parse()?));
+        if let [result] = sql::rows(session, &attempt).await?.as_slice()
+            && result.get("is_exact") == "1"
+        {
+            return Ok(Some(result.get("executed").parse()?));
         }
         tokio::time::sleep(SEARCH_INTERVAL).await;
     }

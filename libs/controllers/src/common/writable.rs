@@ -138,8 +138,8 @@ impl MakeWritable<'_> {
             *group = read_claim().await.map_err(NotWritable::Claim)?;
         }
         let (group, claimed_at) = (&*group, ctx.clock.monotonic());
-        if standby::is_standby(group) {
-            return Err(NotWritable::Guard(standby::describe_refusal(group)));
+        if let Some(refusal) = standby::cutover::find_refusal(group, &session.address().site) {
+            return Err(NotWritable::Guard(refusal));
         }
         let mut passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;
         progress.has_passed_gate = true;

@@ -84,6 +84,8 @@ pub mod code {
     pub const TABLES_MISSING: &str = "TablesMissing";
     /// The site may have transactions that a reclone discarded on their origin, and whose GTIDs the primary may have.
     pub const DISCARDED_TRANSACTIONS: &str = "DiscardedTransactions";
+    /// The site belonged to a standby whose object was deleted, and applied again without its source.
+    pub const WAS_STANDBY: &str = "WasStandby";
     /// A former primary has committed transactions after it was seen to be fenced.
     pub const WRITTEN_AFTER_FENCE: &str = "WrittenAfterFence";
     /// A former primary was shut down while it accepted writes.
@@ -215,6 +217,7 @@ pub fn is_persistent(problem: &SiteProblem) -> bool {
         code::SERVER_REPLACED,
         code::TABLES_MISSING,
         code::DISCARDED_TRANSACTIONS,
+        code::WAS_STANDBY,
     ]
     .contains(&problem.code.as_str())
 }

@@ -160,6 +160,9 @@ impl Tracker {
         site.memory
             .problems
             .extend(restored.into_iter().flat_map(|kept| kept.problems));
+        if standby::is_standby(group) {
+            site.memory.problems.retain(|problem| problem.code != code::WAS_STANDBY);
+        }
         let mut before = site.sample.take();
         if let Some(rewound) = &mut before
             && rewound.server_uuid.after_rewind() == observation.server_uuid

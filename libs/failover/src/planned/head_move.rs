@@ -9,6 +9,7 @@ use super::refusal::Refusal;
 use super::{acceptance, request};
 use crate::ownership::claim::{self, Claim};
 use crate::step::{Input, Step, Write};
+use crate::view::recorded;
 use crate::{fitness, standby};
 
 /// Checks that the target can be the head now.
@@ -23,14 +24,21 @@ pub(super) fn check(group: &Group, request: &PlannedFailoverRequest, now: Timest
     if holder != Claim::Free {
         return Err((Reason::ConcurrentOperation, holder.to_string()));
     }
-    if standby::status(group).is_none() {
+    if standby::status(group).is_none_or(|status| status.writes_stopped.is_none()) {
         return Err((
             Reason::ConcurrentOperation,
             "the group is becoming a standby".to_owned(),
         ));
     }
     let is_replicating = fitness::status_of(group, target).is_some_and(|status| status.replicating);
-    let obstacle = standby::head::find_obstacle(group, target).or((!is_replicating).then_some("does not replicate"));
+    let executed = fitness::status_of(group, target)
+        .and_then(recorded::executed)
+        .unwrap_or_default();
+    let lacks_history =
+        standby::head::own_history(group).is_some_and(|own| !standby::head::has_history(own, target, &executed));
+    let obstacle = standby::head::find_obstacle(group, target)
+        .or(lacks_history.then_some("lacks the former primary's last transactions"))
+        .or((!is_replicating).then_some("does not replicate"));
     obstacle.map_or(Ok(()), |obstacle| {
         Err((Reason::TargetUnhealthy, format!("site \"{target}\" {obstacle}")))
     })

@@ -12,6 +12,7 @@ use bloodraven_types::latest::{Cutover, CutoverRequest, CutoverState, Group, Sou
 use bloodraven_types::text::counted;
 use bloodraven_types::{SiteName, Timestamp};
 
+use super::head;
 use super::source::{Finding, SourceView};
 use crate::repair::reclone::has_discarded_data;
 use crate::view::{ServerView, recorded};
@@ -19,6 +20,8 @@ use crate::{durability, fitness};
 
 /// How long a request without a timeout waits for its proof.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// How far the clock of the requester may be behind.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// The request in this annotation that has no result yet, or the failure of an invalid one.
 pub fn pending(
@@ -45,8 +48,12 @@ pub fn pending(
     .then_some(request)
 }
 
-/// Whether a request that began to wait at `start` has waited long enough.
+/// Whether a request that was first seen at `start` has waited long enough. One that was written while no topology manager ran
+/// must not take effect long afterwards.
 pub fn is_overdue(request: &CutoverRequest, start: Timestamp, now: Timestamp) -> bool {
+    let start = request
+        .time
+        .map_or(start, |time| time.after(CLOCK_TOLERANCE).min(start));
     now.since(start) > request.timeout.map_or(DEFAULT_TIMEOUT, |timeout| timeout.get())
 }
 
@@ -130,7 +137,13 @@ pub fn judge(
     let stuck = status.filter(|status| {
         is_stuck(status.state) && !is_continued && (head.executed.is_empty() || !head.executed.contains(&source.logged))
     });
-    let doubt = if !errant.is_empty() && !is_continued {
+    let own = head::own_history(group)
+        .filter(|own| super::head(group).is_none_or(|site| !head::has_history(own, site, &head.executed)));
+    let doubt = if let Some(former) = own.and_then(|own| own.former_primary.as_ref()) {
+        Some(format!(
+            "the head may lack the last transactions of the group's former primary \"{former}\""
+        ))
+    } else if !errant.is_empty() && !is_continued {
         Some(format!(
             "the group has {} that the source lacks: {errant}",
             counted(errant.count(), "transaction")
@@ -143,7 +156,7 @@ pub fn judge(
         None
     } else if source.is_in_group {
         Some(format!(
-            "the source is a group that can make its primary writable again; kubectl bloodraven cutover {name} --from GROUP stops it for good"
+            "the source is a group, and only kubectl bloodraven cutover {name} --from GROUP proves that its writes have stopped for good"
         ))
     } else {
         source
@@ -152,6 +165,12 @@ pub fn judge(
     };
     if let Some(doubt) = doubt.as_ref().filter(|_| !request.accept_loss) {
         return force(group, request, head, Some(source), doubt);
+    }
+    // Stopping the source's writes would then only begin an outage.
+    let failure = status
+        .filter(|status| status.state == SourceState::ReplicationFailed && !head.executed.contains(&source.logged));
+    if let Some(status) = failure.filter(|_| !request.accept_loss) {
+        return Verdict::Wait(status.message.clone());
     }
     if !source.read_only {
         return Verdict::AwaitSource(
@@ -197,9 +216,18 @@ fn force(
 ) -> Verdict {
     let status = super::status(group);
     let last = status.and_then(|status| status.gtid_executed.as_deref()?.parse().ok());
-    let sound = group.status.sites.iter().filter(|site| site.divergent_gtid.is_none());
+    let is_own = head::own_history(group).is_some();
+    let sound = group
+        .status
+        .sites
+        .iter()
+        .filter(|site| is_own || site.divergent_gtid.is_none());
     let known = (source.map(|source| source.logged.clone()).or(last).into_iter())
-        .chain(sound.filter_map(recorded::executed))
+        .chain(
+            sound
+                .filter_map(recorded::executed)
+                .filter(|executed| !has_discarded_data(executed)),
+        )
         .chain([head.received.clone()]);
     let lost = known
         .fold(GtidSet::new(), |all, set| all.union(&set))
@@ -236,4 +264,17 @@ fn force(
         lost,
         message: format!("there is no proof, because {doubt}; {known}"),
     })
+}
+
+/// Why a site of a standby, or of one whose object was lost, cannot be made writable.
+pub fn find_refusal(group: &Group, site: &SiteName) -> Option<String> {
+    if super::is_standby(group) {
+        return Some(format!(
+            "the group is a standby; only kubectl bloodraven cutover {} makes it writable",
+            group.key.name
+        ));
+    }
+    let problems = fitness::recorded_problems(group, site);
+    fitness::find_problem(&problems, fitness::code::WAS_STANDBY)
+        .map(|problem| format!("\"{site}\": {}", problem.message))
 }

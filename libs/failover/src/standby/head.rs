@@ -65,10 +65,31 @@ fn usable_head(group: &Group) -> Option<&SiteName> {
     })
 }
 
-/// The site that should be the head. A head that responds stays, unless it cannot get transactions that another site has.
-pub fn choose<'a>(group: &'a Group, servers: &'a Servers) -> Option<&'a SiteName> {
+/// The end of the group's own history, while no source has taken over from it. Its last transactions may have been acknowledged,
+/// and no other site need have them.
+pub fn own_history(group: &Group) -> Option<&WritesStopped> {
+    let stopped = super::status(group)?.writes_stopped.as_ref();
+    stopped.filter(|stopped| !stopped.superseded && stopped.former_primary.is_some())
+}
+
+/// Whether a site with these transactions has all of that history.
+pub fn has_history(own: &WritesStopped, site: &SiteName, executed: &GtidSet) -> bool {
+    match own.gtid_executed.as_deref().map(str::parse::<GtidSet>) {
+        Some(last) => last.is_ok_and(|last| executed.contains(&last)),
+        None => own.former_primary.as_ref() == Some(site) && !executed.is_empty(),
+    }
+}
+
+/// The site that should be the head. A head that responds stays, unless it cannot get transactions that another site has. With
+/// `own`, only a site that has [that history](own_history) replaces the former primary.
+pub fn choose<'a>(group: &'a Group, servers: &'a Servers, own: Option<&'a WritesStopped>) -> Option<&'a SiteName> {
+    let former = own
+        .and_then(|own| own.former_primary.as_ref())
+        .filter(|former| group.site(former).is_some());
     let eligible = servers.iter().filter(|(site, server)| {
-        find_obstacle(group, site).is_none() && !reclone::has_discarded_data(&server.executed)
+        find_obstacle(group, site).is_none()
+            && !reclone::has_discarded_data(&server.executed)
+            && own.is_none_or(|own| has_history(own, site, &server.executed))
     });
     let priorities = &group.spec.split_brain_policy.site_priorities;
     let rank = |(site, server): &(&SiteName, &ServerView)| {
@@ -87,14 +108,18 @@ pub fn choose<'a>(group: &'a Group, servers: &'a Servers) -> Option<&'a SiteName
             .get(*head)
             .is_none_or(|server| !reclone::has_discarded_data(&server.executed))
     };
-    let Some(head) = usable_head(group).filter(has_data) else {
-        return eligible.max_by_key(rank).map(|(site, _)| site);
+    let is_chosen = |head: &&SiteName| super::status(group).is_some() || former.is_none_or(|former| former == *head);
+    let Some(head) = usable_head(group).filter(has_data).filter(is_chosen) else {
+        return eligible
+            .max_by_key(rank)
+            .map(|(site, _)| site)
+            .or(former.filter(|_| super::status(group).is_none()));
     };
-    let Some(own) = servers.get(head).map(ServerView::transactions) else {
+    let Some(held) = servers.get(head).map(ServerView::transactions) else {
         return Some(head);
     };
     let is_further = |other: GtidSet| {
-        other != own && other.contains(&own) && is_merely_ahead(group, &other.subtract(&own), &own, None)
+        other != held && other.contains(&held) && is_merely_ahead(group, &other.subtract(&held), &held, None)
     };
     let is_stuck = super::status(group).is_some_and(|status| {
         ![SourceState::Following, SourceState::Connecting, SourceState::Diverged].contains(&status.state)

@@ -132,11 +132,3 @@ pub fn is_being_seeded(group: &Group) -> bool {
         claim.kind == Some(ClaimKind::Bootstrap) && claim.holder.as_deref() == Some(SEED_CLAIM_HOLDER)
     })
 }
-
-/// Why a site of a standby cannot be made writable.
-pub fn describe_refusal(group: &Group) -> String {
-    format!(
-        "the group is a standby; only kubectl bloodraven cutover {} makes it writable",
-        group.key.name
-    )
-}

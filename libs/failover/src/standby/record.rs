@@ -58,6 +58,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     }
     if let Some(source) = &followed.source {
         record_events(group, source);
+        record_takeover(group, source);
     }
     let address = super::source_spec(group).map(|source| source.address());
     let is_replaced = super::is_being_seeded(group) || crate::restore::unfinished(group).is_some();
@@ -73,7 +74,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
         ) = (address, None, None, None);
     }
     if is_replaced {
-        (status.discarded_gtid, status.harmless_gtid) = (None, None);
+        (status.discarded_gtid, status.harmless_gtid, status.skipped_gtid) = (None, None, None);
     }
     status.state = followed.finding.state;
     status.message.clone_from(&followed.finding.message);
@@ -85,6 +86,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     let Some((head, source)) = followed.head.as_ref().zip(followed.source.as_ref()) else {
         return;
     };
+    record_skipped(status, head, source);
     status.server_uuid = Some(source.server_uuid);
     status.gtid_executed = Some(source.executed.to_string());
     status.last_seen = Some(now.whole_seconds());
@@ -95,8 +97,66 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     }
 }
 
+/// Records that the source accepts writes, and so has the history that counts. Returns whether that is news.
+pub fn record_takeover(group: &mut Group, source: &SourceView) -> bool {
+    let is_own_site = group
+        .status
+        .sites
+        .iter()
+        .any(|site| site.server_uuid == Some(source.server_uuid));
+    let stopped = group
+        .added_status
+        .source
+        .as_deref_mut()
+        .and_then(|status| status.writes_stopped.as_mut());
+    stopped
+        .is_some_and(|stopped| !source.read_only && !is_own_site && !std::mem::replace(&mut stopped.superseded, true))
+}
+
+/// Reports a head that has applied later transactions than some which the source had at the previous observation. A server
+/// ignores those with its own `server_id`, without an error.
+fn record_skipped(status: &mut SourceStatus, head: &ServerView, source: &SourceView) {
+    let parse = |set: &Option<String>| {
+        set.as_deref()
+            .and_then(|set| set.parse::<GtidSet>().ok())
+            .unwrap_or_default()
+    };
+    let earlier = parse(&status.gtid_executed);
+    let has_passed = status.server_uuid == Some(source.server_uuid)
+        && status.state == SourceState::Following
+        && !head.executed.intersect(&source.executed).subtract(&earlier).is_empty();
+    let known = if has_passed {
+        earlier.union(&parse(&status.skipped_gtid))
+    } else {
+        parse(&status.skipped_gtid)
+    };
+    let skipped = known.intersect(&source.executed).subtract(&head.transactions());
+    status.skipped_gtid = (!skipped.is_empty()).then(|| skipped.to_string());
+    if status.skipped_gtid.is_some() && status.state == SourceState::Following {
+        (status.state, status.seconds_behind_source) = (SourceState::ReplicationFailed, None);
+        status.message = format!(
+            "the head has skipped {skipped}, as a server does with transactions that have its server_id; give it another one or \
+             replicate_same_server_id=ON, and run kubectl bloodraven seed with --discard"
+        );
+    }
+}
+
 /// Records the events that the source runs. Replication disables them, and a new primary enables those of its predecessor.
 pub fn record_events(group: &mut Group, source: &SourceView) {
+    // The head of a group that has yielded need not be the site on which they ran.
+    if source.is_in_group && source.read_only {
+        if let Some(known) = group
+            .status
+            .event_schedule
+            .as_deref_mut()
+            .filter(|known| known.site.as_str() == SOURCE_AS_SITE)
+        {
+            known.enabled.extend(source.enabled_events.iter().cloned());
+            known.enabled.sort();
+            known.enabled.dedup();
+        }
+        return;
+    }
     group.status.event_schedule = Some(Box::new(EventSchedule {
         site: SiteName::new(SOURCE_AS_SITE),
         enabled: source.enabled_events.clone(),

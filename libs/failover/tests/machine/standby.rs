@@ -4,7 +4,7 @@ use bloodraven_failover::standby::cutover::{Verdict, judge};
 use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record};
 use bloodraven_failover::view::ServerView;
 use bloodraven_types::annotation::STANDBY;
-use bloodraven_types::latest::{CutoverRequest, Group, SourceObservation, SourceSpec, SourceState};
+use bloodraven_types::latest::{CutoverRequest, Group, SourceObservation, SourceSpec, SourceState, WritesStopped};
 use bloodraven_types::{ServerUuid, SiteState};
 
 use crate::kit::groups::{orders, status_of};
@@ -145,9 +145,58 @@ fn the_head_moves_only_when_it_is_lost() {
     let mut group = standby();
     let mut servers =
         head::Servers::from([(IAD, 8), (PDX, 9), (FRA, 10)].map(|(name, count)| (site(name), view(name, count))));
-    assert_eq!(head::choose(&group, &servers), Some(&site(IAD)));
+    assert_eq!(head::choose(&group, &servers, None), Some(&site(IAD)));
     servers.remove(&site(IAD));
-    assert_eq!(head::choose(&group, &servers), Some(&site(IAD)), "one missed probe");
+    assert_eq!(
+        head::choose(&group, &servers, None),
+        Some(&site(IAD)),
+        "one missed probe"
+    );
     status_of(&mut group, IAD).state = SiteState::Unreachable;
-    assert_eq!(head::choose(&group, &servers), Some(&site(PDX)));
+    assert_eq!(head::choose(&group, &servers, None), Some(&site(PDX)));
+}
+
+/// Until a source has taken over, a site that may lack the former primary's last transactions neither becomes the head nor is cut over.
+#[test]
+fn the_former_primarys_transactions_are_kept() {
+    let (mut group, mut own) = (standby(), WritesStopped::default());
+    own.former_primary = Some(site(IAD));
+    status_of(&mut group, IAD).state = SiteState::Unreachable;
+    let servers = head::Servers::from([(site(PDX), view(PDX, 10))]);
+    for (last, expected) in [(None, None), (Some(11), None), (Some(10), Some(&site(PDX)))] {
+        own.gtid_executed = last.map(|count| format!("{OUTSIDE}:1-{count}"));
+        assert_eq!(head::choose(&group, &servers, Some(&own)), expected, "{last:?}");
+        let mut moved = group.clone();
+        head::record(&group, &mut moved.status, &site(PDX), None, at(1));
+        moved.added_status.source.as_mut().unwrap().writes_stopped = Some(own.clone());
+        let verdict = judge(&moved, &CutoverRequest::default(), &view(PDX, 10), Ok(&source(|_| {})));
+        assert_eq!(
+            matches!(verdict, Verdict::Proceed(_)),
+            expected.is_some(),
+            "{verdict:?}"
+        );
+    }
+}
+
+/// A head that applies later transactions without earlier ones does not count as following, and one that only lags does.
+#[test]
+fn skipped_transactions_are_reported() {
+    let mut group = standby();
+    let mut observe = |applied: &str, logged: u32| {
+        let mut head = servers::detached(IAD);
+        head.gtid_executed = format!("{OUTSIDE}:{applied}");
+        let mut followed = record::Followed::from(Finding::new(SourceState::Following, ""));
+        followed.head = Some(Box::new(head.try_into().unwrap()));
+        followed.source = Some(Box::new(source(|source| {
+            source.gtid_executed = format!("{OUTSIDE}:1-{logged}")
+        })));
+        record::observe(&mut group, &site(IAD), &followed, at(1));
+        standby::status(&group).unwrap().state
+    };
+    assert_eq!([observe("1-5", 10), observe("1-7", 12)], [SourceState::Following; 2]);
+    assert_eq!(
+        [observe("1-7:11-13", 13), observe("1-7:11-13", 13)],
+        [SourceState::ReplicationFailed; 2]
+    );
+    assert_eq!(observe("1-13", 13), SourceState::Following);
 }

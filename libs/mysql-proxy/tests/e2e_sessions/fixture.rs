@@ -286,6 +286,7 @@ pub(crate) fn route_to(lab: &Lab, site: &str) -> Route {
 
 fn server_at(lab: &Lab, site: &str) -> Primary {
     Primary {
+        is_head: false,
         address: address(lab, site),
         uuid: Some(lab.site(site).unwrap().server_uuid.parse().unwrap()),
     }

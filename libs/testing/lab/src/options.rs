@@ -99,7 +99,7 @@ pub struct LabOptions {
     pub power_losses: bool,
     /// The sites, starting with the initial primary.
     pub sites: Vec<SiteOptions>,
-    /// The release series of the servers, in place of the one that the environment selects.
+    /// The release series of the servers, in place of the one that the environment selects. A replaced volume ignores it.
     pub series: Option<Series>,
     /// The accounts of a lab that this one may replicate with. This lab then has the same application account, and its own
     /// server IDs and names for the controllers' accounts.

@@ -185,7 +185,7 @@ impl Stack {
         files::write_private(&self.dir.join("admin-password"), password)?;
         // The lock keeps the guard from fencing the server meanwhile.
         let statements = format!(
-            "DO GET_LOCK('bloodraven.lease', 5); SET sql_log_bin = 0; SET GLOBAL super_read_only = OFF; \
+            "DO GET_LOCK('bloodraven.lease', 5); SET SESSION sql_log_bin = 0; SET GLOBAL super_read_only = OFF; \
              CREATE USER admin IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO admin WITH GRANT OPTION; SET GLOBAL super_read_only = ON"
         );
         for node in self.lab.sites() {

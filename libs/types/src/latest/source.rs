@@ -163,6 +163,9 @@ pub struct SourceStatus {
     /// The head's transactions that the source lacks, but that change no data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub harmless_gtid: Option<String>,
+    /// The source's transactions that the head has passed over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_gtid: Option<String>,
     /// The proof that no site accepts writes any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_stopped: Option<WritesStopped>,
@@ -189,6 +192,7 @@ impl SourceStatus {
             seconds_behind_source: None,
             discarded_gtid: None,
             harmless_gtid: None,
+            skipped_gtid: None,
             writes_stopped: None,
             cutover: None,
             cutover_dry_run: None,
@@ -207,6 +211,12 @@ pub struct WritesStopped {
     /// That server's transactions behind its fence. Absent until it responds and has no prepared XA transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid_executed: Option<String>,
+    /// One of those XA transactions.
+    #[serde(default, rename = "preparedXA", skip_serializing_if = "Option::is_none")]
+    pub prepared_xa: Option<String>,
+    /// Whether the source has accepted writes since. Until then, the group's own history is the one to keep.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
 }
 
 /// The value of the annotations that request a cutover or its dry run, as JSON.
@@ -218,6 +228,9 @@ pub struct CutoverRequest {
     pub id: String,
     /// The generation of `spec.source` to end. A request for another one is ignored.
     pub generation: u32,
+    /// When it was written. The timeout counts from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Timestamp>,
     /// How long to wait for the proof.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<ConfigDuration>,

@@ -190,13 +190,9 @@ impl<'a> Steps<'a> {
         self.finish(writer)
     }
 
-    /// Installs an earlier release, upgrades it with the same values, and then follows the advice of `doctor`.
+    /// Installs an earlier release with backups, upgrades it with the same values, and then follows the advice of `doctor`.
     fn test_upgrade(&self, checkout: &Path) -> anyhow::Result<Writer<'a>> {
         let mysql = self.images.mysql.as_ref();
-        let install = |steps: &Steps<'_>| {
-            steps.install_controllers(&[])?;
-            steps.install_group(mysql, &[NO_COOLDOWN])
-        };
         let earlier = Steps {
             client: &self.client.with_charts_of(checkout),
             images: &Images {
@@ -205,11 +201,28 @@ impl<'a> Steps<'a> {
             },
             ..*self
         };
-        self.report("the earlier release is installed", install(&earlier))?;
+        earlier.install_controllers(&[])?;
+        let bucket = earlier.start_bucket()?;
+        let access = bucket.grant_access(self.client)?;
+        let values = [NO_COOLDOWN, restore::ENABLED, restore::TEST_VALUES, &access];
+        self.report(
+            "the earlier release is installed",
+            earlier.install_group(mysql, &values),
+        )?;
         let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
-        self.measure(&writer, "both releases are upgraded", || install(self).map(drop))?;
+        self.measure(&writer, "the earlier archiver took a backup", || {
+            group.wait_for_automatic_backup()
+        })?;
+        self.measure(&writer, "both releases are upgraded", || {
+            self.install_controllers(&[])?;
+            self.install_group(mysql, &values).map(drop)
+        })?;
         self.measure(&writer, "a rollout that was killed at each step completed", || {
             group.roll_out()
+        })?;
+        self.measure(&writer, "the earlier backup and all later logs were verified", || {
+            group.wait_until_archived()?;
+            run_cron_job(self.client, "request-verification").map(drop)
         })?;
         self.measure(&writer, "the installation is hardened", || {
             self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true"])?;
@@ -218,6 +231,7 @@ impl<'a> Steps<'a> {
             self.install_group(mysql, &[NO_COOLDOWN, WITH_PROXY, "isolation.accounts=true"])?;
             group.roll_out()
         })?;
+        bucket.remove()?;
         self.report("doctor finds no problem", group.inspect_as_root())?;
         Ok(writer)
     }

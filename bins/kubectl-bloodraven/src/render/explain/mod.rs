@@ -156,10 +156,14 @@ fn describe_standby(group: &Group) -> Option<Report> {
     );
     let cutover = standby::status(group).and_then(|status| status.cutover.as_ref());
     let cutover = cutover.map(|cutover| format!("latest cutover: {}: {}", cutover.state, cutover.message));
-    let next = format!(
-        "to see what a cutover would do, run: kubectl bloodraven cutover {} --dry-run",
-        group.key.name
-    );
+    let next = if following.holds {
+        format!(
+            "to see what a cutover would do, run: kubectl bloodraven cutover {} --dry-run",
+            group.key.name
+        )
+    } else {
+        "follow the advice above, or that of k8s/docs/reference/standby.md#states".to_owned()
+    };
     Some(Report::block(&state, &following.message, cutover.as_deref(), &next).with_blank_line())
 }
 

@@ -3239,6 +3239,9 @@ spec:
                     description: The server that last responded at that address.
                     format: uuid
                     type: string
+                  skippedGtid:
+                    description: The source's transactions that the head has passed over.
+                    type: string
                   state:
                     description: The relation to the source.
                     enum:
@@ -3268,6 +3271,14 @@ spec:
                           That server's transactions behind its fence. Absent until it responds and has
                           no prepared XA transaction.
                         type: string
+                      preparedXA:
+                        description: One of those XA transactions.
+                        type: string
+                      superseded:
+                        description: >-
+                          Whether the source has accepted writes since. Until then, the group's own
+                          history is the one to keep.
+                        type: boolean
                     type: object
                 required:
                 - address

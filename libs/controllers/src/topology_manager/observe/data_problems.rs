@@ -40,12 +40,14 @@ pub(super) async fn load<P: Ports>(ctx: &StepContext<P>, group: &Group) -> DataP
 /// Updates the copy if the problems differ from `saved`. After a failure, the next call tries again.
 pub(super) async fn save<P: Ports>(
     ctx: &StepContext<P>,
-    key: &GroupKey,
+    group: &Group,
     sites: &[SiteStatus],
-    saved: &mut DataProblems,
+    saved: &mut Option<DataProblems>,
 ) {
-    let current = select(sites);
-    if current == *saved {
+    let (key, current) = (&group.key, select(group, sites));
+    // An earlier process may have saved the problems of a standby, and stopped at its cutover.
+    let is_unknown = saved.is_none() && group.added_status.source.is_some();
+    if !is_unknown && saved.as_ref().map_or(current.is_empty(), |saved| *saved == current) {
         return;
     }
     let write = async {
@@ -54,7 +56,7 @@ pub(super) async fn save<P: Ports>(
         ctx.store.write_data_problems(key, &all).await
     };
     match Box::pin(write).await {
-        Ok(()) => *saved = current,
+        Ok(()) => *saved = Some(current),
         Err(error) => tracing::warn!(group = %key, %error, "cannot save a copy of the problems with the sites' data"),
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct ObservationWriter<P: Ports> {
     ctx: StepContext<P>,
     group: watch::Receiver<Arc<Group>>,
     written: Option<SitesUpdate>,
-    saved_problems: DataProblems,
+    saved_problems: Option<DataProblems>,
     log_reports: Option<watch::Receiver<Reports>>,
     pace: Pace,
     refresh_at: Duration,
@@ -42,7 +42,7 @@ impl<P: Ports> ObservationWriter<P> {
             ctx,
             group,
             written: None,
-            saved_problems: DataProblems::new(),
+            saved_problems: None,
             log_reports: None,
             pace,
             refresh_at: REFRESH_INTERVAL,
@@ -124,7 +124,7 @@ impl<P: Ports> ObservationWriter<P> {
                     tracing::info!(group = %group.key, active, "recorded the active site");
                 }
                 self.emit_site_events(&group, &update).await;
-                data_problems::save(&self.ctx, &group.key, &update.sites, &mut self.saved_problems).await;
+                data_problems::save(&self.ctx, &group, &update.sites, &mut self.saved_problems).await;
                 self.written = Some(update);
                 let period = self.pace.stretch(REFRESH_INTERVAL).min(MAX_REFRESH_INTERVAL);
                 self.refresh_at = now + self.pace.until_turn(period, now);

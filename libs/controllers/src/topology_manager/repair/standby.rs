@@ -9,10 +9,10 @@ use std::time::Duration;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::standby::head::{self, Servers};
 use bloodraven_failover::standby::record::{self, Followed};
-use bloodraven_failover::standby::{self, Finding, Mark};
+use bloodraven_failover::standby::{self, Finding, Mark, cutover as cutover_rule};
 use bloodraven_failover::{fitness, restore};
-use bloodraven_ports::{Clock, GroupStore, Ports, Sidecars, StoreError};
-use bloodraven_types::annotation::STANDBY;
+use bloodraven_ports::{Clock, GroupStore, Ports, Sidecars, SourceRead, StoreError};
+use bloodraven_types::annotation::{CUTOVER, STANDBY};
 use bloodraven_types::latest::{AddedEventReason, Group, SourceState, WritesStopped};
 use bloodraven_types::{ResourceVersion, SiteName, SiteRole, SiteSpec, SiteState};
 use tokio::sync::watch;
@@ -128,11 +128,11 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let followed = self.follow(&group, &head).await?;
         let now = self.ctx.clock.now();
         let observe = |group: &mut Group| {
-            if let Some(followed) = followed.as_ref().filter(|_| standby::is_head(group, &head.name)) {
-                record::observe(group, &head.name, followed, now);
-            }
             if let Some(status) = group.added_status.source.as_deref_mut().filter(|_| stopped.is_some()) {
                 status.writes_stopped.clone_from(&stopped);
+            }
+            if let Some(followed) = followed.as_ref().filter(|_| standby::is_head(group, &head.name)) {
+                record::observe(group, &head.name, followed, now);
             }
         };
         let mut next = group.clone();
@@ -167,7 +167,10 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         if fitness::status_of(group, &head.name).is_some_and(|status| status.state == SiteState::Unreachable) {
             return report(
                 SourceState::NoHead,
-                format!("the head \"{}\" is unreachable, and no site can replace it", head.name),
+                format!(
+                    "the head \"{}\" is unreachable, and no candidate is known to have all of the group's transactions",
+                    head.name
+                ),
             );
         }
         match replica::follow_source(&self.ctx, group, head).await {
@@ -189,10 +192,12 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
     }
 
     /// Records the first head, or a better one. The write is conditional on the version that it was chosen from.
-    async fn choose_head(&self, group: Group) -> Result<Group, Blocked> {
+    async fn choose_head(&self, mut group: Group) -> Result<Group, Blocked> {
         let servers = self.probe(&group).await;
         let is_first = standby::status(&group).is_none();
-        let Some(site) = head::choose(&group, &servers).filter(|site| is_first || !standby::is_head(&group, site))
+        let own = self.find_own_history(&mut group).await?;
+        let Some(site) =
+            head::choose(&group, &servers, own.as_ref()).filter(|site| is_first || !standby::is_head(&group, site))
         else {
             return Ok(group);
         };
@@ -215,6 +220,34 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             .emit_event(&written, AddedEventReason::HeadChanged, &message)
             .await;
         Ok(written)
+    }
+
+    /// The history that a new head must have, unless the source has taken over or the administrator accepts its loss.
+    async fn find_own_history(&self, group: &mut Group) -> Result<Option<WritesStopped>, Blocked> {
+        let status = standby::status(group);
+        let request = cutover_rule::pending(group, CUTOVER, status.and_then(|status| status.cutover.as_ref()));
+        if request.is_some_and(|request| request.is_ok_and(|request| request.accept_loss)) {
+            return Ok(None);
+        }
+        if status.is_none_or(|status| status.writes_stopped.is_none()) {
+            let lease = lease::read_current(&self.ctx.store, group)
+                .await
+                .map_err(|error| Blocked::Other(error.to_string()))?;
+            let mut own = WritesStopped::default();
+            own.former_primary = lease.map(|lease| lease.holder.site.clone());
+            return Ok(Some(own).filter(|own| {
+                own.former_primary
+                    .as_ref()
+                    .is_some_and(|former| group.site(former).is_some())
+            }));
+        }
+        if head::own_history(group).is_some()
+            && let Ok(source) = self.ctx.sessions.read_source(group, SourceRead::State).await
+            && record::record_takeover(group, &source)
+        {
+            *group = self.ctx.store.write_status(group, &group.status).await?;
+        }
+        Ok(head::own_history(group).cloned())
     }
 
     /// The proof that no site accepts writes, unless the status has all of it.
@@ -240,15 +273,17 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
                 });
         // Listed before the probe, so that the GTID set has every one that was committed meanwhile.
         let holder = lease.as_ref().and_then(|lease| group.site(&lease.holder.site));
-        let has_prepared = match holder {
-            Some(site) => !prepared::list_on_site(&self.ctx, group, site, PROBE_TIMEOUT)
-                .await
-                .is_empty(),
-            None => false,
+        let prepared = match holder {
+            Some(site) => prepared::list_on_site(&self.ctx, group, site, PROBE_TIMEOUT).await,
+            None => Vec::new(),
         };
         let servers = self.probe(group).await;
         if let Some(mut stopped) = head::prove_writes_stopped(lease.as_ref(), &servers, is_lease_over) {
-            stopped.gtid_executed.take_if(|_| has_prepared);
+            stopped.gtid_executed.take_if(|_| !prepared.is_empty());
+            (stopped.prepared_xa, stopped.superseded) = (
+                prepared.first().cloned(),
+                recorded.is_some_and(|stopped| stopped.superseded),
+            );
             return Ok(Some(stopped));
         }
         if let Some(lease) = lease.filter(|lease| {

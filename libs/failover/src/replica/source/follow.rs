@@ -81,7 +81,7 @@ impl Plan for Follow {
             return actions.done(match &channel.sql_error {
                 Some(error) => report(
                     SourceState::ReplicationFailed,
-                    format!("the head's applier stops with an error: {error}"),
+                    format!("the head's applier stops with an error, which its error log has in full: {error}"),
                 ),
                 None => report(SourceState::Connecting, "the head's applier is starting".to_owned()),
             });
@@ -165,7 +165,15 @@ fn compare<'a>(
     followed.finding = obstacle.unwrap_or_else(|| {
         Finding::new(
             SourceState::Following,
-            format!("\"{}\" replicates from the source", desired.name()),
+            format!(
+                "\"{}\" replicates from the source{}",
+                desired.name(),
+                if source.read_only {
+                    ", which accepts no writes either"
+                } else {
+                    ""
+                }
+            ),
         )
     });
     followed.source = Some(source.clone());

@@ -20,14 +20,20 @@ const LATE_TABLE: &str = "CREATE TABLE late (number INT PRIMARY KEY, payload BLO
     INSERT INTO late SELECT number, RANDOM_BYTES(1000) FROM written";
 
 impl Steps<'_> {
+    pub(super) fn start_bucket(&self) -> anyhow::Result<Bucket> {
+        let (Some(s3), Some(bloodraven)) = (&self.images.s3, &self.images.bloodraven) else {
+            bail!("only the local cluster has an S3 server");
+        };
+        Bucket::start(self.client, s3, bloodraven).context("starting the S3 server")
+    }
+
     /// Continues with an installed group, and uninstalls everything.
     pub(super) fn back_up_and_restore(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
         let (client, group) = (self.client, Group(self.client));
-        let (Some(s3), Some(bloodraven), Some(mysql)) = (&self.images.s3, &self.images.bloodraven, &self.images.mysql)
-        else {
-            bail!("only the local cluster has an S3 server");
+        let (Some(bloodraven), Some(mysql)) = (&self.images.bloodraven, &self.images.mysql) else {
+            bail!("the test needs the local cluster");
         };
-        let bucket = Bucket::start(client, s3, bloodraven).context("starting the S3 server")?;
+        let bucket = self.start_bucket()?;
         let install = |more: &[&str]| {
             let access = bucket.grant_access(client)?;
             self.install_group(Some(mysql), &[more, &[ENABLED, TEST_VALUES, &access]].concat())

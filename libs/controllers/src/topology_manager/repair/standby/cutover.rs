@@ -95,8 +95,11 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         };
         let waiting = waiting.filter(|waiting| waiting.id == request.id);
         let start = waiting.map_or(now, |waiting| waiting.start_time);
-        let mut verdict = match waiting.filter(|_| rule::is_overdue(&request, start, now)) {
-            Some(waiting) => Verdict::Refuse(format!("timed out: {}", waiting.message)),
+        let mut verdict = match rule::is_overdue(&request, start, now).then_some(waiting) {
+            Some(Some(waiting)) => Verdict::Refuse(format!("timed out: {}", waiting.message)),
+            Some(None) => Verdict::Refuse(
+                "the request timed out before it was seen, unless its machine's clock is wrong".to_owned(),
+            ),
             // The first pass only reports what the request waits for, unless the source has stopped already.
             None => {
                 self.assess(
@@ -182,12 +185,36 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
                     (Verdict::CatchUp(_) | Verdict::Proceed(_) | Verdict::Wait(_), None) => break verdict,
                 }
             };
+            let verdict = match verdict {
+                Verdict::AwaitSource(_) if patience.is_zero() => {
+                    self.find_lasting_xa(&mut session).await?.map_or(verdict, Verdict::Wait)
+                }
+                Verdict::AwaitSource(_)
+                | Verdict::Proceed(_)
+                | Verdict::CatchUp(_)
+                | Verdict::Wait(_)
+                | Verdict::Refuse(_) => verdict,
+            };
             ctx.sessions.put(session);
             Ok(verdict)
         };
         judged
             .await
             .unwrap_or_else(|error: Blocked| Verdict::Wait(error.to_string()))
+    }
+
+    /// Lets a dry run warn of a prepared transaction that the application does not complete.
+    async fn find_lasting_xa(&self, head: &mut P::Session) -> Result<Option<String>, Blocked> {
+        let before = head.list_prepared_xa().await?.unwrap_or_default();
+        if before.is_empty() {
+            return Ok(None);
+        }
+        self.ctx.clock.sleep(ATTEMPT_DURATION).await;
+        let now = head.list_prepared_xa().await?.unwrap_or_default();
+        Ok(now
+            .iter()
+            .find(|xid| before.contains(xid))
+            .map(|xid| describe_prepared(xid)))
     }
 
     /// Reads the head and then the source.
@@ -201,12 +228,14 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let server = replica::observe(head).await?;
         let source = self.ctx.sessions.read_source(group, read).await;
         let mut verdict = rule::judge(group, request, &server, source.as_ref());
+        // A former primary that takes over again is the one place where its own are resolved.
+        let is_former_primary =
+            head::own_history(group).is_some_and(|own| own.former_primary.as_ref() == standby::head(group));
         if matches!(&verdict, Verdict::Proceed(outcome) if !outcome.is_forced)
+            && !is_former_primary
             && let Some(xid) = head.list_prepared_xa().await?.unwrap_or_default().first()
         {
-            verdict = Verdict::Wait(format!(
-                "the XA transaction {xid} is prepared, and can still be committed on the source"
-            ));
+            verdict = Verdict::Wait(describe_prepared(xid));
         }
         Ok(Judged {
             verdict,
@@ -385,6 +414,10 @@ fn check_request(group: &Group, known: &Group, head: &SiteSpec) -> Result<(), Bl
         && standby::status(group).is_some()
         && standby::is_head(group, &head.name);
     is_same.then_some(()).ok_or_else(changed)
+}
+
+fn describe_prepared(xid: &str) -> String {
+    format!("the XA transaction {xid} is prepared; commit it or roll it back on the source, also if that is read-only")
 }
 
 fn changed() -> Blocked {

@@ -80,21 +80,37 @@ async fn catch_up_with(stack: &Stack, set: &str) -> TestResult {
     let wanted: bloodraven_gtid::GtidSet = set.parse()?;
     for node in stack.lab().sites() {
         let has_all = async || {
-            Ok((executed_gtids(stack, &node.site)
+            Ok(executed_gtids(stack, &node.site)
                 .await?
                 .parse::<bloodraven_gtid::GtidSet>()?
-                == wanted)
+                .contains(&wanted)
                 .then_some(()))
         };
-        eventually("the same GTID set", STEP_TIMEOUT, has_all).await?;
+        eventually("the GTID set", STEP_TIMEOUT, has_all).await?;
     }
     Ok(())
 }
 
-/// A move that is interrupted after the fence is undone by the opposite command, or completed by the same one.
+/// A prepared XA transaction keeps a move from starting. A move that is interrupted after the fence is undone by the opposite command, or completed by the same one.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_move_is_undone_or_continued() -> TestResult {
     let (Pair { first, second }, ledger) = start("interrupted").await?;
+    as_root(
+        &first,
+        "iad",
+        &[
+            "CREATE TABLE app.xa (n INT)",
+            "XA START 'a'",
+            "INSERT INTO app.xa VALUES (1)",
+            "XA END 'a'",
+            "XA PREPARE 'a'",
+        ],
+    )
+    .await?;
+    catch_up_with(&second, &executed_gtids(&first, "iad").await?).await?;
+    let [from, kubeconfig, back] = second.handover_arguments(&first)?;
+    cut_over(&second, &[&from, &kubeconfig, &back], 1, "XA transaction").await?;
+    as_root(&first, "iad", &["XA COMMIT 'a'"]).await?;
     for (to, from) in [(&first, &second), (&second, &first)] {
         // Without its topology manager, the first group never reports that its writes have stopped.
         first.stop(Component::TopologyManager).await?;

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bloodraven_stack::lab::{Account, Series};
+use bloodraven_stack::lab::{Account, MysqlAccount, Series, connect};
 use bloodraven_stack::{Component, OutsideServer, Stack, StackOptions};
-use bloodraven_types::latest::SourceState;
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::latest::{Group, SourceState};
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
-use super::{INSERT, ORDERS, check_follows, count_orders, cut_over, follow, write_as_application};
+use super::{INSERT, ORDERS, STEP_TIMEOUT, check_follows, count_orders, cut_over, follow, write_as_application};
 use crate::support::*;
 
 const SITES: [&str; 3] = ["iad", "pdx", "ord"];
@@ -17,18 +18,25 @@ const SITES: [&str; 3] = ["iad", "pdx", "ord"];
 /// Each problem with the source is reported by name, no site becomes writable, and the group continues where it was.
 #[tokio::test(flavor = "multi_thread")]
 async fn problems_are_reported_and_lose_nothing() -> TestResult {
-    let (source, stack) = follow(StackOptions::for_test("problems")).await?;
+    let (source, stack) = follow(StackOptions::for_test("problems").with_proxies(1)).await?;
+    let proxied = stack.lab().mysql_opts_at(stack.proxy_addresses()[0], MysqlAccount::App);
+    assert_eq!(count_orders(&mut connect(&proxied).await?).await?, Some(1));
     change_password(&source, &stack).await?;
     remove_source(&source, &stack).await?;
     restart_everything(&source, &stack).await?;
     create_colliding_account(&source, &stack).await?;
     purge_logs(&source, &stack).await?;
+    apply_without_source(&source, &stack).await?;
 
     source.lab.kill(&source.process()).await?;
     stack.wait_for_source(SourceState::Unreachable).await?;
     cut_over(&stack, &["--wait"], 1, "the source last responded at").await?;
     assert_eq!(writable_sites(&stack).await?, [""; 0]);
     cut_over(&stack, &["--wait", "--accept-loss"], 0, "there is no proof").await?;
+    eventually("a write through the proxy", WAIT_TIMEOUT, async || {
+        Ok(Some(connect(&proxied).await?.query_drop(INSERT).await?))
+    })
+    .await?;
     write_as_application(&stack).await?;
     Ok(stack.down().await?)
 }
@@ -113,6 +121,31 @@ async fn purge_logs(source: &OutsideServer, stack: &Stack) -> TestResult {
             .is_err_and(|error| error.to_string().contains("pass --discard"))
     );
     stack.seed(&["--discard"]).await?;
+    check_follows(source, stack, &SITES).await
+}
+
+/// A GitOps prune takes the annotation and the status away.
+async fn apply_without_source(source: &OutsideServer, stack: &Stack) -> TestResult {
+    let group = stack.read_group().await?;
+    let file = stack.dir().join("group.json");
+    let stored = stack
+        .kubectl(["get", "mysqlfailovergroup", "orders", "--output=json"])
+        .await?;
+    let mut object: serde_json::Value = serde_json::from_slice(&stored.stdout)?;
+    (object["metadata"], object["status"], object["spec"]["source"]) =
+        (json!({ "name": "orders" }), json!(null), json!(null));
+    std::fs::write(&file, object.to_string())?;
+    stack
+        .kubectl(["replace", "--force", "--filename", &file.to_string_lossy()])
+        .await?;
+    let is_held = |group: &Group| {
+        let is_marked = |site: &SiteStatus| site.problems.iter().any(|problem| problem.code == "WasStandby");
+        let run = group.status.emergency.as_ref();
+        run.is_some_and(|run| run.wait_reason.is_some()) && group.status.sites.iter().all(is_marked)
+    };
+    stack.wait_until("a failover that waits", STEP_TIMEOUT, is_held).await?;
+    assert_eq!(writable_sites(stack).await?, [""; 0]);
+    patch_spec(stack, &json!({ "source": group.added_spec.source })).await?;
     check_follows(source, stack, &SITES).await
 }
 

@@ -1,6 +1,8 @@
 //! The three ways in which a standby gets its data.
 
+use bloodraven_stack::lab::Series;
 use bloodraven_stack::{OutsideServer, Pair, Stack, StackOptions, Storage};
+use bloodraven_types::Outcome;
 use bloodraven_types::backup::OperationKind;
 use bloodraven_types::latest::SourceState;
 use mysql_async::prelude::Queryable as _;
@@ -18,6 +20,8 @@ const SCHEMA: &str = r"
         (0, 1.2345678, 0.1e0 + 0.2e0, 1e19, 257, '2030-03-31 02:30:00.000001', _latin1 x'e481', _utf8mb4 x'f09f98805c27000a', x'00ff5c27',
          JSON_OBJECT('k', JSON_ARRAY(1, 2.5e0, NULL)), ST_GeomFromText('POINT(1 2)', 4326), '1', 'x,y', 0, '0000-00-00', 8);
     INSERT INTO types () VALUES ();
+    INSERT INTO types (j) VALUES (JSON_OBJECT('price', 19.90, 'at', TIMESTAMP'2020-01-01 00:00:00', 'day', '2020-01-01', 'x', 405.40353712197725e0));
+    CREATE TABLESPACE general; CREATE TABLE spaced (e ENUM('', '0')) TABLESPACE general; INSERT INTO spaced VALUES ('invalid'), (''), ('0');
     CREATE TABLE a_child (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES types (id));
     CREATE TABLE no_key (n INT) PARTITION BY HASH (n) PARTITIONS 3; INSERT INTO no_key VALUES (1), (1), (NULL);
     SET sql_mode = 'ANSI_QUOTES';
@@ -27,6 +31,7 @@ const SCHEMA: &str = r"
     INSERT INTO a_child VALUES (5, 0);
     CREATE DEFINER = app EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM no_key;
     CREATE ROLE reader; GRANT SELECT ON `we``ird`.* TO reader; CREATE USER analyst IDENTIFIED BY RANDOM PASSWORD DEFAULT ROLE reader;
+    ALTER USER analyst IDENTIFIED BY RANDOM PASSWORD RETAIN CURRENT PASSWORD;
     GRANT SHOW VIEW, TRIGGER, EVENT ON *.* TO follower";
 
 /// What a copy of [`SCHEMA`] must have in common with it.
@@ -35,6 +40,9 @@ async fn describe(mut session: mysql_async::Conn) -> TestResult<Vec<String>> {
         "SELECT CONCAT_WS(',', id, f + 0e0, d, n, b + 0, UNIX_TIMESTAMP(t), HEX(l), HEX(u), HEX(v), j, HEX(g), e + 0, s, y, z, twice, hidden) FROM types",
         "SELECT GROUP_CONCAT(IFNULL(n, '-') ORDER BY n) FROM no_key",
         "SELECT GROUP_CONCAT(id ORDER BY id) FROM a_outer",
+        "SELECT CONCAT(JSON_TYPE(j->'$.price'), JSON_TYPE(j->'$.at'), JSON_TYPE(j->'$.day')) FROM types WHERE id = 2",
+        "SELECT GROUP_CONCAT(e + 0) FROM spaced",
+        "SELECT HEX(user_attributes) FROM mysql.user WHERE user = 'analyst'",
         "SELECT CONCAT(trigger_name, sql_mode, TRIM(TRAILING ';' FROM action_statement)) FROM information_schema.triggers WHERE trigger_schema = DATABASE()",
         "SELECT CONCAT(event_name, starts) FROM information_schema.events WHERE event_schema = DATABASE()",
         "SELECT HEX(authentication_string) FROM mysql.user WHERE user IN ('analyst', 'app') ORDER BY user",
@@ -108,6 +116,84 @@ async fn a_dump_copies_everything() -> TestResult {
 async fn event_status(stack: &Stack) -> TestResult<Option<String>> {
     let query = "SELECT status FROM information_schema.events WHERE event_name = 'nightly'";
     Ok(stack.lab().mysql("iad").await?.query_first(query).await?)
+}
+
+/// Runs `seed`, which must fail with `text`.
+async fn assert_refused(stack: &Stack, text: &str) {
+    let result = stack.seed(&["--discard"]).await;
+    assert!(
+        result.as_ref().is_err_and(|error| error.to_string().contains(text)),
+        "{result:?}"
+    );
+}
+
+/// A dump from 8.0 into 8.4 refuses what it would change, a repeated one leaves only the source's current accounts, and the
+/// group can fail over afterwards.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_refuses_what_it_would_change() -> TestResult {
+    let source = OutsideServer::up(Some(Series::OLDEST)).await?;
+    let accounts =
+        "CREATE USER dba, gone; GRANT ALL ON *.* TO dba; CREATE SCHEMA frozen; ALTER SCHEMA frozen READ ONLY = 1";
+    source.execute(&format!("{ORDERS}; {accounts}")).await?;
+    let mut options = StackOptions::for_test("inexact");
+    (options.lab.series, options.lab.performance_schema) = (Some(Series::CHART), true);
+    let stack = source.start_standby(options).await?;
+    stack.seed(&[]).await?;
+    let [user, password] = stack.administrator();
+    let (_, findings) = plugin(&stack, &["doctor", "orders", &user, &password]).await?;
+    assert!(!findings.contains("RESET REPLICA"), "{findings}");
+    // Only the next seed brings these changes.
+    let unlogged = async |statements: &str| {
+        source
+            .execute(&format!("SET NAMES utf8mb4; SET sql_log_bin = 0; {statements}"))
+            .await
+    };
+
+    unlogged("CREATE USER old IDENTIFIED WITH mysql_native_password").await?;
+    assert_refused(&stack, "--accept-difference").await;
+    unlogged(
+        "DROP USER old, gone; ALTER USER dba ACCOUNT LOCK; CREATE TABLE app.votes (e ENUM('👍', 'no')) CHARSET utf8mb4",
+    )
+    .await?;
+    assert_refused(&stack, "emoji").await;
+    unlogged("DROP TABLE app.votes").await?;
+    source
+        .execute(&format!("XA START 'a'; {INSERT}; XA END 'a'; XA PREPARE 'a'"))
+        .await?;
+    assert_refused(&stack, "XA_RECOVER_ADMIN").await;
+    source.execute("GRANT XA_RECOVER_ADMIN ON *.* TO follower").await?;
+    assert_refused(&stack, "prepared XA transaction 0x61").await;
+    source.execute("XA COMMIT 'a'").await?;
+    let table = "CREATE TABLE app.days (at TIMESTAMP, day DATE AS (DATE(at)) STORED)";
+    unlogged(&format!(
+        "{table}; SET time_zone = '+09:00'; INSERT INTO app.days (at) VALUES ('2024-03-02 01:00')"
+    ))
+    .await?;
+    assert_refused(&stack, "has other values in `day`").await;
+
+    stack.seed(&["--discard", "--accept-difference=app.days"]).await?;
+    check_follows(&source, &stack, &["iad", "pdx", "ord"]).await?;
+    let query = "SELECT CONCAT(user, account_locked, COUNT(priv)) FROM mysql.user LEFT JOIN (SELECT user, priv FROM mysql.global_grants \
+                 WHERE priv IN ('BINLOG_ADMIN', 'SET_ANY_DEFINER')) g USING (user) WHERE user IN ('dba', 'gone') GROUP BY user, account_locked";
+    assert_eq!(
+        stack.lab().mysql("ord").await?.query::<String, _>(query).await?,
+        ["dbaY2"]
+    );
+    source.execute("SET GLOBAL read_only = ON").await?;
+    cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
+    let target = if stack.wait_until_settled().await? == "iad" {
+        "pdx"
+    } else {
+        "iad"
+    };
+    let run = run_failover(&stack, target).await?;
+    assert_eq!(
+        outcome_and_reason(&run),
+        Some((Outcome::Succeeded, None)),
+        "{}",
+        run.message
+    );
+    Ok(stack.down().await?)
 }
 
 /// A clone is refused without its privilege, and keeps the group's own accounts.

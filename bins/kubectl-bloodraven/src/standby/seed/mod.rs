@@ -7,52 +7,47 @@
 //! The claim does not expire, and a marked server counts as having no data. So an interrupted seed leaves no partial copy in
 //! service, and the next one starts over.
 
+mod clone;
+mod replicas;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claimant::Claimant;
-use bloodraven_failover::repair::reclone::active_reclone;
+use bloodraven_failover::repair::reclone::{active_reclone, has_discarded_data};
 use bloodraven_failover::standby::{self, SEED_CLAIM_HOLDER};
 use bloodraven_failover::view::recorded;
 use bloodraven_gtid::GtidSet;
-use bloodraven_mysql::{Administrator, AdministratorError};
+use bloodraven_mysql::Administrator;
 use bloodraven_prerequisites::{Severity, guard_statements};
-use bloodraven_types::annotation::RECLONE_SITE;
-use bloodraven_types::enums::{ConvergenceState, ReclonePhase};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::latest::{Group, SourceState};
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::sql::quoted;
-use bloodraven_types::tls::TlsMode;
-use bloodraven_types::{EventReason, SiteName, SiteSpec};
-use secrecy::ExposeSecret as _;
-use tokio::time::sleep;
+use bloodraven_types::{SiteName, SiteSpec};
 
-use super::accounts::{Accounts, Existing};
+use super::accounts::Accounts;
 use super::checks::{self, SiteVariables, Source};
 use super::cutover::RESPONSE_TIMEOUT;
 use super::dump::Dump;
 use super::sql::{self, SYSTEM_SCHEMAS};
-use super::wait_for;
-use crate::api::{Server, WriteOutcome};
+use super::{Accepted, wait_for};
+use crate::api::Server;
 use crate::args::Kind;
 use crate::args::standby::{Method, Seed};
+use crate::claim;
 use crate::exit::{self, report_error};
 use crate::promote::print_progress;
 use crate::servers::connections::target;
 use crate::servers::passwords::{self, Credentials};
 use crate::servers::route::{Forwarding, Route, check_addresses, open_route};
-use crate::{claim, reclone};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the head may take to restart after a clone.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(1800);
-/// `ER_RESTART_SERVER_FAILED`: the clone is complete, and the server leaves its restart to Kubernetes.
-const RESTART_FAILED: u16 = 3707;
-/// `ER_ACCESS_DENIED_ERROR`.
-const ACCESS_DENIED: u16 = 1045;
+/// Undoes [`close`].
+const FENCE: &str = "SET GLOBAL super_read_only = ON, GLOBAL offline_mode = OFF, GLOBAL event_scheduler = ON";
+/// In this form, the controllers do not report the session for unlogged writes.
+const DISABLE_BINLOG: &str = "SET SESSION sql_log_bin = 0, SESSION lock_wait_timeout = 10";
 
 struct Seeding<'a> {
     server: &'a Server,
@@ -113,7 +108,7 @@ pub(crate) async fn run(server: &Server, options: &Seed) -> anyhow::Result<u8> {
         Err(problem) => return refuse(format!("{problem:#}")),
     };
     if let Err(error) = Box::pin(seeding.replace_data(prepared)).await {
-        let problem = format!("the seed failed: {error:#}. The group stays as it is until you run this command again");
+        let problem = format!("the seed failed: {error:#}. The head has no data until this command succeeds");
         return Ok(report_error(exit::OPERATION_FAILED, &problem));
     }
     for site in seeding.other_sites() {
@@ -212,7 +207,7 @@ impl Seeding<'_> {
         );
         let mut variables = Vec::new();
         for site in others.values_mut().chain([&mut head]) {
-            variables.push(SiteVariables::read(&mut site.session).await?);
+            variables.extend(SiteVariables::read(&mut site.session).await?);
         }
         let source = Source::new(self.server, group, options.source_address.as_deref()).await?;
         let mut session = source.connect().await?;
@@ -230,9 +225,12 @@ impl Seeding<'_> {
                     .iter()
                     .any(|name| name == "SELECT");
                 ensure!(can_read, "a dump needs SELECT on all schemas of the source");
-                Some(Box::pin(Dump::begin(&source)).await?)
+                for (user, problem) in checks::find_unusable_accounts(&mut session, &variables).await? {
+                    self.accepted().require(&user, problem)?;
+                }
+                Some(Box::pin(Dump::begin(&source, self.accepted())).await?)
             }
-            Method::Clone => check_clone(&mut session, &mut head.session).await.map(|()| None)?,
+            Method::Clone => clone::check(&mut session, &mut head.session).await.map(|()| None)?,
         };
         let claimed = claim::acquire(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
         let (claimed, _) = claimed?;
@@ -248,6 +246,10 @@ impl Seeding<'_> {
             head,
             others,
         })
+    }
+
+    fn accepted(&self) -> Accepted {
+        Accepted(self.options.accept_difference.clone())
     }
 
     fn claimant(&self) -> Claimant {
@@ -272,6 +274,12 @@ impl Seeding<'_> {
             self.start,
             &format!("copying {} into \"{}\"", source.spec.address(), self.head.name),
         );
+        // A session keeps the limit that it began with, and escapes can double the size of a row.
+        let limit = "SET @limit = @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824";
+        head.session.query(limit).await?;
+        let roomy = self.connect(self.head).await;
+        head.session.query("SET GLOBAL max_allowed_packet = @limit").await?;
+        head = roomy?;
         close(&mut head.session).await?;
         mark_as_empty(&mut head.session).await?;
         let (warnings, last) = if let Some(mut dump) = dump {
@@ -289,7 +297,7 @@ impl Seeding<'_> {
         } else {
             // Another site still has the group's accounts if this is repeated.
             let witness = others.values_mut().next().unwrap_or(&mut head);
-            let accounts = Accounts::read(&mut witness.session).await?.only_global();
+            let accounts = Accounts::read(&mut witness.session).await?;
             head = self.clone_source(&source, head).await?;
             close(&mut head.session).await?;
             for statement in guard_statements() {
@@ -299,7 +307,7 @@ impl Seeding<'_> {
                     .context("cannot install the guard")?;
             }
             (
-                accounts.write(&mut head.session, Existing::Replace).await?,
+                accounts.restore_own(&mut head.session, &self.accepted()).await?,
                 String::new(),
             )
         };
@@ -312,14 +320,15 @@ impl Seeding<'_> {
         );
         // Their GTIDs may match the source's although their data does not.
         for (name, site) in others.iter_mut().filter(|(_, site)| site.has_data) {
-            mark_as_empty(&mut site.session)
-                .await
-                .with_context(|| format!("cannot mark \"{name}\""))?;
+            let marked = async {
+                mark_as_empty(&mut site.session).await?;
+                allow_reclone(&mut site.session).await
+            };
+            marked.await.with_context(|| format!("cannot mark \"{name}\""))?;
         }
-        let fence = "SET GLOBAL super_read_only = ON, GLOBAL offline_mode = OFF, GLOBAL event_scheduler = ON";
         let executed = sql::row(
             &mut head.session,
-            &format!("{last}{fence}; SELECT @@GLOBAL.gtid_executed"),
+            &format!("{last}{FENCE}; SELECT @@GLOBAL.gtid_executed"),
         )
         .await?;
         let executed: GtidSet = executed.only().parse()?;
@@ -330,165 +339,15 @@ impl Seeding<'_> {
             let is_reset = status.state == SourceState::NeedsSeed
                 && status.discarded_gtid.is_none()
                 && status.harmless_gtid.is_none();
-            (is_reset && recorded::executed(fitness::status_of(group, &self.head.name)?)? == executed).then_some(())
+            // Until the status shows its mark, a site appears to be a healthy replica.
+            let recorded = |site: &SiteName| recorded::executed(fitness::status_of(group, site)?);
+            let mut marked = others.iter().filter(|(_, site)| site.has_data);
+            let are_marked = marked.all(|(name, _)| recorded(name).is_some_and(|set| has_discarded_data(&set)));
+            (is_reset && are_marked && recorded(&self.head.name)? == executed).then_some(())
         });
         seen.await?
-            .context("the controllers do not see the head's new data; check that they can log in there")?;
+            .context("the controllers do not see the new data; check that they can log in to every site")?;
         claim::release_if_held(self.server, &self.options.group, Kind::Bootstrap, &self.claimant()).await
-    }
-
-    /// Returns a session with the restarted head.
-    async fn clone_source(&self, source: &Source, mut head: Site) -> anyhow::Result<Site> {
-        let (spec, login) = (&source.spec, &source.options);
-        let authority = spec.tls.ca_file.as_deref().filter(|_| spec.tls.mode.verifies());
-        let clone = format!(
-            "SET SESSION lock_wait_timeout = 60; SET GLOBAL clone_valid_donor_list = {}, GLOBAL clone_ssl_ca = {}; \
-             CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {} REQUIRE {}SSL",
-            quoted(&spec.address()),
-            quoted(authority.unwrap_or_default()),
-            quoted(&login.user),
-            quoted(&spec.host),
-            spec.port,
-            quoted(login.password.current().expose_secret()),
-            if spec.tls.mode == TlsMode::Disabled { "NO " } else { "" }
-        );
-        match head.session.query(&clone).await {
-            Err(AdministratorError::Refused { code, detail }) if code != RESTART_FAILED => {
-                bail!("the clone failed with error {code}: {detail}")
-            }
-            Ok(_) | Err(_) => drop(head),
-        }
-        print_progress(self.start, &format!("waiting for \"{}\" to restart", self.head.name));
-        let end = Instant::now() + RESTART_TIMEOUT;
-        let state = format!(
-            "SELECT IS_USED_LOCK('bloodraven.clone') IS NULL AND NOT @@GLOBAL.offline_mode AS is_over, GTID_SUBSET('{GIVEN_UP}:1', @@GLOBAL.gtid_executed) AS is_empty, (SELECT MAX(state) FROM performance_schema.clone_status) AS state"
-        );
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let seen = async {
-                let mut site = self.connect(self.head).await?;
-                anyhow::Ok((sql::row(&mut site.session, &state).await?, site))
-            };
-            match seen.await {
-                Ok((seen, site)) if seen.get("is_over") == "1" => {
-                    ensure!(
-                        seen.get("is_empty") == "0" && seen.get("state") == "Completed",
-                        "the clone has not completed; see the head's error log"
-                    );
-                    return Ok(site);
-                }
-                Err(error)
-                    if matches!(
-                        error.downcast_ref(),
-                        Some(AdministratorError::Refused {
-                            code: ACCESS_DENIED,
-                            ..
-                        })
-                    ) =>
-                {
-                    return Err(error
-                        .context("the head now has the source's accounts, and this administrator is not among them"));
-                }
-                Ok(_) | Err(_) => ensure!(Instant::now() < end, "the head has not restarted after its clone"),
-            }
-        }
-    }
-
-    /// Requests the reclone of a site, unless the group begins it on its own, and waits until the site replicates.
-    async fn reclone(&self, site: &SiteName) -> anyhow::Result<()> {
-        print_progress(self.start, &format!("recloning \"{site}\""));
-        let (name, before) = (&self.options.group, self.group.status.reclone.as_deref());
-        let (mut requested, mut deadline) = (None, Instant::now() + RESPONSE_TIMEOUT);
-        let rejections = [EventReason::RecloneRejected.as_str()];
-        let rejected = self
-            .server
-            .newest_event(self.group, &rejections)
-            .await
-            .unwrap_or_default();
-        loop {
-            let group = self.server.group(name).await?;
-            let status = fitness::status_of(&group, site).context("it has left the group")?;
-            let own = group
-                .status
-                .reclone
-                .as_deref()
-                .filter(|reclone| reclone.site == *site && Some(*reclone) != before);
-            if status.replicating
-                && status.source_convergence_state == Some(ConvergenceState::Converged)
-                && own.is_none_or(|own| own.phase == ReclonePhase::Succeeded)
-                && recorded::executed(status).is_some_and(|executed| !executed.is_empty() || own.is_some())
-            {
-                return Ok(());
-            }
-            if let Some(failed) = own.filter(|own| own.phase == ReclonePhase::Failed) {
-                bail!("{}", failed.message);
-            }
-            let is_idle = active_reclone(&group).is_none() && group.annotation(RECLONE_SITE).is_none();
-            if is_idle && own.is_none() && requested.is_none_or(|at: Instant| at.elapsed() > RESPONSE_TIMEOUT / 12) {
-                let newest = self.server.newest_event(&group, &rejections).await.unwrap_or_default();
-                if let Some(event) = newest.filter(|event| {
-                    requested.is_some() && Some(event) != rejected.as_ref() && !event.message.contains("confirm")
-                }) {
-                    bail!("{}", event.message);
-                }
-                let request = reclone::build_request(
-                    name,
-                    site.as_str(),
-                    status.divergent_gtid.as_deref().map(reclone::gtid_prefix),
-                )?;
-                let is_due = status.source_convergence_state.is_some()
-                    && reclone::is_needed(&group, &request).unwrap_or_default();
-                if is_due
-                    && self
-                        .server
-                        .annotate(&group, RECLONE_SITE, Some(&request.to_string()))
-                        .await?
-                        == WriteOutcome::Done
-                {
-                    requested = Some(Instant::now());
-                }
-            }
-            if active_reclone(&group).is_some() {
-                deadline = Instant::now() + RESPONSE_TIMEOUT;
-            }
-            ensure!(
-                Instant::now() < deadline,
-                "it is neither being recloned nor replicating"
-            );
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-}
-
-/// Refuses what would make a clone fail only after the head has given up its data.
-async fn check_clone(source: &mut Administrator, head: &mut Administrator) -> anyhow::Result<()> {
-    const PLUGINS: &str = "SELECT plugin_name FROM information_schema.plugins WHERE plugin_status = 'ACTIVE'";
-    let advice = "use --method dump";
-    let (theirs, ours) = (
-        sql::row(source, "SELECT VERSION()").await?,
-        sql::row(head, "SELECT VERSION()").await?,
-    );
-    let (theirs, ours) = (theirs.only(), ours.only());
-    ensure!(
-        standby::series(theirs) == standby::series(ours),
-        "MySQL {ours} cannot clone {theirs}; {advice}"
-    );
-    let may_clone = sql::global_privileges(source)
-        .await?
-        .iter()
-        .any(|name| name == "BACKUP_ADMIN");
-    ensure!(
-        may_clone,
-        "the source's account lacks BACKUP_ADMIN; grant it, or {advice}"
-    );
-    let (needed, loaded) = (sql::values(source, PLUGINS).await?, sql::values(head, PLUGINS).await?);
-    ensure!(
-        needed.iter().any(|name| name == "clone"),
-        "the source lacks the clone plugin; install it, or {advice}"
-    );
-    match needed.iter().find(|name| !loaded.contains(name)) {
-        Some(name) => bail!("the head lacks the source's plugin {name}; load it, or {advice}"),
-        None => Ok(()),
     }
 }
 
@@ -500,8 +359,24 @@ async fn close(head: &mut Administrator) -> anyhow::Result<()> {
         "another seed is running; to stop it, kill the session that IS_USED_LOCK('bloodraven.clone') returns on the head"
     );
     let statements = "STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = ON, GLOBAL offline_mode = ON, GLOBAL event_scheduler = OFF; \
-                      SET GLOBAL super_read_only = OFF; SET SESSION sql_log_bin = 0";
-    head.query(statements).await?;
+                      SET GLOBAL super_read_only = OFF";
+    head.query(&format!("{statements}; {DISABLE_BINLOG}")).await?;
+    Ok(())
+}
+
+/// A clone cannot drop a read-only schema.
+async fn allow_reclone(site: &mut Administrator) -> anyhow::Result<()> {
+    let query = "SELECT schema_name FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%'";
+    let schemas = sql::values(site, query).await?;
+    if !schemas.is_empty() {
+        close(site).await?;
+        for schema in schemas {
+            site.query(&format!("ALTER SCHEMA {} READ ONLY = 0", sql::identifier(&schema)))
+                .await?;
+        }
+        site.query(&format!("{FENCE}; DO RELEASE_LOCK('bloodraven.clone')"))
+            .await?;
+    }
     Ok(())
 }
 
@@ -515,7 +390,8 @@ async fn mark_as_empty(site: &mut Administrator) -> anyhow::Result<()> {
         );
     }
     let mark = format!(
-        "SET SESSION sql_log_bin = 1, gtid_next = '{GIVEN_UP}:1'; BEGIN; COMMIT; SET SESSION gtid_next = 'AUTOMATIC'; SET SESSION sql_log_bin = 0"
+        "SET SESSION sql_log_bin = 1, SESSION lock_wait_timeout = 10; SET SESSION gtid_next = '{GIVEN_UP}:1'; BEGIN; COMMIT; \
+         SET SESSION gtid_next = 'AUTOMATIC'; {DISABLE_BINLOG}"
     );
     site.query(&mark).await?;
     Ok(())
