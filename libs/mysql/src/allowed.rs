@@ -19,6 +19,6 @@ impl Connector {
 fn check_allowed(hosts: &AllowedHosts, text: &str) -> Result<(), InvalidHost> {
     hosts.check(text).map_err(|refused| InvalidHost {
         text: refused.host,
-        why: "mysql.allowed-hosts does not allow it",
+        why: "mysql.allowed-hosts does not allow it; with the chart, add it to mysql.moreAllowedHosts",
     })
 }

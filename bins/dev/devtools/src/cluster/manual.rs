@@ -102,12 +102,21 @@ impl<'a> Manual<'a> {
 
     /// Adds the values that a section tells the reader to merge into the group's file.
     pub(super) fn merge_values(&self, section: Section) -> anyhow::Result<()> {
-        let name = format!("{}.yaml", section.0);
+        self.merge(section, "group", &self.group_flags)
+    }
+
+    /// Adds the values that a section tells the reader to merge into the controllers' file.
+    pub(super) fn merge_controller_values(&self, section: Section) -> anyhow::Result<()> {
+        self.merge(section, "controllers", &self.controller_flags)
+    }
+
+    fn merge(&self, section: Section, release: &str, flags: &RefCell<Vec<String>>) -> anyhow::Result<()> {
+        let name = format!("{}-{release}.yaml", section.0);
         files::write_private(
             &self.directory.join(&name),
             self.read(section, "yaml")?.concat().as_bytes(),
         )?;
-        self.group_flags.borrow_mut().push(format!("--values={name}"));
+        flags.borrow_mut().push(format!("--values={name}"));
         Ok(())
     }
 

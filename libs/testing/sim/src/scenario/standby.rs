@@ -119,18 +119,24 @@ fn random_fault(random: &mut Random) -> DisturbanceKind {
         13 => DisturbanceKind::Object(ObjectChange::Request(
             one_of(random, &[TARGET, SOURCE], TARGET).to_owned(),
         )),
-        _ => on_server(ServerFault::Statements {
-            kind: Some(one_of(random, &CHANGES, Kind::FollowSource)),
-            skip: 0,
-            times: 1,
-            fault: match random.below(3) {
+        _ => {
+            let kind = one_of(random, &CHANGES, Kind::FollowSource);
+            let fault = match random.below(3) {
                 0 => Fault::Refuse(1205),
                 1 => Fault::Killed {
                     applied: random.chance(500),
                 },
+                // The adapter writes this statement so that it fails if it arrives after its timeout.
+                _ if kind == Kind::OpenForWrites => Fault::Unsettled(Applied::Before),
                 _ => Fault::Unsettled(Applied::Later(length / 8)),
-            },
-        }),
+            };
+            on_server(ServerFault::Statements {
+                kind: Some(kind),
+                skip: 0,
+                times: 1,
+                fault,
+            })
+        }
     }
 }
 

@@ -16,9 +16,10 @@ use crate::cluster::writer::Writer;
 
 const VALUES: Section = Section("quick-start.md", "2. Install the controllers and a group");
 const SOURCE_ACCOUNT: Section = Section("migration.md", "1. Create an account on the source");
-const INSTALL: Section = Section("migration.md", "2. Install the group as a standby");
-const COPY: Section = Section("migration.md", "3. Copy the data");
-const CUT_OVER: Section = Section("migration.md", "4. Cut over");
+const ALLOW: Section = Section("migration.md", "2. Allow the source's host");
+const INSTALL: Section = Section("migration.md", "3. Install the group as a standby");
+const COPY: Section = Section("migration.md", "4. Copy the data");
+const CUT_OVER: Section = Section("migration.md", "5. Cut over");
 const ACCOUNT: Section = Section("standby.md", "1. Create the account");
 const SEED: Section = Section("standby.md", "2. Install and seed the standby");
 const MOVE: Section = Section("standby.md", "Move the primary");
@@ -43,33 +44,24 @@ impl Steps<'_> {
         };
         manual.set_group_values(&self.images.group_values(self.images.older_mysql.as_ref()));
         manual.set_group_values(&[NO_COOLDOWN, "mysql.resources.requests.cpu=50m"]);
+        manual.set_controller_values(&self.images.controller_values());
         manual.run_block(VALUES, 0, "")?;
-        self.report(
-            "the controllers' chart is installed",
-            self.install_controllers(&["allNamespaces=true"]),
-        )?;
+        self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
         self.report(
             "a plain server has moved into a group",
             self.move_in(manual).with_context(|| east.diagnostics()),
         )?;
 
         let writer = &Writer::start(east, GROUP)?;
+        self.install_controllers(&["allNamespaces=true"])?;
         self.report(
             "a standby follows the group",
             add_standby(manual, east, west).with_context(|| west.diagnostics()),
         )?;
-        self.measure(writer, "the primary moved to the standby and back", || {
-            for (block, to) in [west, east].into_iter().enumerate() {
-                let output = manual.run_block(MOVE, block, "")?;
-                ensure!(
-                    output.contains("follows"),
-                    "the former main group does not follow: {output}{}",
-                    east.diagnostics()
-                );
-                Group(to).wait_until_ready()?;
-            }
-            Ok(())
-        })?;
+        self.report(
+            "the primary moved to the standby and back",
+            move_there_and_back(manual, east, west),
+        )?;
         self.measure(writer, "the standby's head was deleted", || {
             let head = Group(west).primary()?;
             west.kubectl(&["delete", "pod", &format!("mysql-{GROUP}-{head}-0")])?;
@@ -85,6 +77,11 @@ impl Steps<'_> {
             lose_and_return(manual, east, west),
         )?;
         east.kubectl(&["delete", "namespace", &west.namespace])?;
+        // The release no longer knows the Leases from before it managed all namespaces.
+        let leases = east.kubectl(&["get", "leases", "-o=name"])?;
+        for lease in leases.lines().filter(|lease| lease.ends_with(&east.namespace)) {
+            east.kubectl(&["delete", lease])?;
+        }
         self.report("everything is uninstalled", self.uninstall())
     }
 
@@ -113,6 +110,8 @@ impl Steps<'_> {
             &manual.read(SOURCE_ACCOUNT, "sql")?.concat().replace('…', &password),
         ))?;
         manual.run(SOURCE_ACCOUNT)?;
+        manual.merge_controller_values(ALLOW)?;
+        manual.run(ALLOW)?;
         manual.with_group_values(&[], || {
             manual.merge_values(INSTALL)?;
             manual.run(INSTALL)
@@ -123,6 +122,10 @@ impl Steps<'_> {
             "CREATE SCHEMA app; CREATE USER app IDENTIFIED BY '{password}'; GRANT ALL ON app.* TO app; \
              CREATE TABLE app.moved (n INT PRIMARY KEY); INSERT INTO app.moved VALUES (1)"
         )))?;
+        // `doctor` reads the status, which shows a sidecar as starting until its next poll.
+        Group(client).wait_for("{.status.sites[*].sidecarProblem}", |problems| {
+            problems.trim().is_empty()
+        })?;
         let forward = Forward::start(client, manual, SOURCE)?;
         manual.run(COPY)?;
         drop(forward);
@@ -176,6 +179,19 @@ fn add_standby(manual: &Manual<'_>, east: &Client, west: &Client) -> anyhow::Res
     let template = "-o=jsonpath={.status.source.state}";
     west.kubectl(&["get", "mysqlfailovergroup", GROUP, template])
         .map(|state| format!(": {state}"))
+}
+
+fn move_there_and_back(manual: &Manual<'_>, east: &Client, west: &Client) -> anyhow::Result<String> {
+    for (block, to) in [west, east].into_iter().enumerate() {
+        let output = manual.run_block(MOVE, block, "")?;
+        ensure!(
+            output.contains("follows"),
+            "the former main group does not follow: {output}{}",
+            east.diagnostics()
+        );
+        Group(to).wait_until_ready()?;
+    }
+    Ok(String::new())
 }
 
 fn lose_and_return(manual: &Manual<'_>, east: &Client, west: &Client) -> anyhow::Result<String> {
