@@ -202,17 +202,26 @@ impl<'a> Steps<'a> {
             ..*self
         };
         earlier.install_controllers(&[])?;
-        let bucket = earlier.start_bucket()?;
-        let access = bucket.grant_access(self.client)?;
-        let values = [NO_COOLDOWN, restore::ENABLED, restore::TEST_VALUES, &access];
+        let bucket = self.images.s3.as_ref().map(|_| earlier.start_bucket()).transpose()?;
+        let access = bucket
+            .as_ref()
+            .map(|bucket| bucket.grant_access(self.client))
+            .transpose()?;
+        let mut values = vec![NO_COOLDOWN];
+        match &access {
+            Some(access) => values.extend([restore::ENABLED, restore::TEST_VALUES, access]),
+            None => println!("skipped: backups, because only the local cluster has an S3 server"),
+        }
         self.report(
             "the earlier release is installed",
             earlier.install_group(mysql, &values),
         )?;
         let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
-        self.measure(&writer, "the earlier archiver took a backup", || {
-            group.wait_for_automatic_backup()
-        })?;
+        if bucket.is_some() {
+            self.measure(&writer, "the earlier archiver took a backup", || {
+                group.wait_for_automatic_backup()
+            })?;
+        }
         self.measure(&writer, "both releases are upgraded", || {
             self.install_controllers(&[])?;
             self.install_group(mysql, &values).map(drop)
@@ -220,10 +229,12 @@ impl<'a> Steps<'a> {
         self.measure(&writer, "a rollout that was killed at each step completed", || {
             group.roll_out()
         })?;
-        self.measure(&writer, "the earlier backup and all later logs were verified", || {
-            group.wait_until_archived()?;
-            run_cron_job(self.client, "request-verification").map(drop)
-        })?;
+        if bucket.is_some() {
+            self.measure(&writer, "the earlier backup and all later logs were verified", || {
+                group.wait_until_archived()?;
+                run_cron_job(self.client, "request-verification").map(drop)
+            })?;
+        }
         self.measure(&writer, "the installation is hardened", || {
             self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true"])?;
             self.client
@@ -231,7 +242,11 @@ impl<'a> Steps<'a> {
             self.install_group(mysql, &[NO_COOLDOWN, WITH_PROXY, "isolation.accounts=true"])?;
             group.roll_out()
         })?;
-        bucket.remove()?;
+        // The last values have no backups.
+        if let Some(bucket) = bucket {
+            capture_stdout(&mut self.client.plugin(&["backup", GROUP, "--forget"]))?;
+            bucket.remove()?;
+        }
         self.report("doctor finds no problem", group.inspect_as_root())?;
         Ok(writer)
     }

@@ -132,8 +132,13 @@ async fn apply_without_source(source: &OutsideServer, stack: &Stack) -> TestResu
         .kubectl(["get", "mysqlfailovergroup", "orders", "--output=json"])
         .await?;
     let mut object: serde_json::Value = serde_json::from_slice(&stored.stdout)?;
-    (object["metadata"], object["status"], object["spec"]["source"]) =
-        (json!({ "name": "orders" }), json!(null), json!(null));
+    for (path, value) in [
+        ("/metadata", json!({ "name": "orders" })),
+        ("/status", json!(null)),
+        ("/spec/source", json!(null)),
+    ] {
+        *object.pointer_mut(path).ok_or(path)? = value;
+    }
     std::fs::write(&file, object.to_string())?;
     stack
         .kubectl(["replace", "--force", "--filename", &file.to_string_lossy()])
