@@ -244,6 +244,8 @@ impl<'a> Steps<'a> {
         })?;
         // The last values have no backups.
         if let Some(bucket) = bucket {
+            let archiving = "{.status.conditions[?(@.type=='Archiving')].status}";
+            group.wait_for(archiving, |status| status != "True")?;
             capture_stdout(&mut self.client.plugin(&["backup", GROUP, "--forget"]))?;
             bucket.remove()?;
         }
