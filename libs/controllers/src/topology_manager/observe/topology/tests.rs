@@ -218,6 +218,7 @@ fn ongoing_conditions_are_reported() {
         "InFlight(\"planned\", false)",
         "InFlight(\"emergency\", false)",
         "Held(false)",
+        "Standby(false, None)",
     ];
     assert_eq!(taken(), idle);
     let mut group = world.advance_to_phase(Phase::Promoting);
