@@ -121,7 +121,7 @@ pub fn head(group: &Group) -> Option<&SiteName> {
     Some(&group.site(&record.target)?.name)
 }
 
-/// Whether this site is the [`head`].
+/// Whether this site is the [`head()`].
 pub fn is_head(group: &Group, site: &SiteName) -> bool {
     head(group) == Some(site)
 }

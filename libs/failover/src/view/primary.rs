@@ -24,7 +24,7 @@ use crate::planned::stage::{PromotionStage, promotion_stage};
 use crate::standby;
 use crate::status::history;
 
-/// `status.activeSite`, which follows a promotion one probe later. In a [standby](crate::standby) it is the head, which is
+/// `status.activeSite`, which follows a promotion one probe later. In a [standby] it is the head, which is
 /// read-only.
 pub fn observed(group: &Group) -> Option<&SiteName> {
     let active = group.status.active_site.as_ref();
