@@ -17,6 +17,7 @@ use super::{acceptance, ending};
 use crate::checks::waits;
 use crate::deadlines;
 use crate::ownership::claim;
+use crate::standby;
 use crate::status::history;
 use crate::step::{AdmissionFact, Input, Step, Verdict, Write};
 use crate::view::primary;
@@ -128,6 +129,12 @@ fn check_admissible(group: &Group, run: &PlannedFailover, now: Timestamp) -> Res
         return Err(Refusal::Reject {
             reason: Reason::AdmissionTimeout,
             detail,
+        });
+    }
+    if standby::is_standby(group) {
+        return Err(Refusal::Reject {
+            reason: Reason::ConcurrentOperation,
+            detail: "the group has become a standby; repeat the request to move its head".to_owned(),
         });
     }
     if let Settlement::Unsettled { detail } = evaluate_settlement(group, Some(run), now) {

@@ -18,7 +18,7 @@ pub enum Mandate {
     /// This run has promoted the source, and nothing else has taken the claim.
     AfterPromotion(RunRef),
     /// The source is the primary, and the claim has the same holder as when the pass began. Under a tool's claim, only the
-    /// changes that let hanging commits complete are made.
+    /// changes that let hanging commits complete are made. The site is not the head of a standby, whose commits must not wait.
     SemiSync,
     /// The site is the head of a standby, the claim is free, and `spec.source` is unchanged.
     Head,
@@ -68,6 +68,7 @@ impl Desired<'_> {
             Mandate::SemiSync => {
                 holder == claim::holder(self.group)
                     && primary::observed(group) == source
+                    && !standby::is_head(group, self.name())
                     && (holder == Claim::Free || !is_claimed_site(group, self.name()))
             }
             Mandate::Head => {

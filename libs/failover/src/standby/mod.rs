@@ -23,6 +23,7 @@ use bloodraven_types::latest::{Group, SourceSpec, SourceState, SourceStatus};
 
 pub use self::source::{Finding, SourceView, compare, is_merely_ahead, series};
 use crate::status::history;
+use crate::view::primary;
 
 /// What a sidecar of a standby reports as its problem, so that no controller of any release promotes its site.
 pub const SIDECAR_PROBLEM: &str = "the group is a standby, which only a cutover makes writable";
@@ -115,7 +116,7 @@ pub fn status(group: &Group) -> Option<&SourceStatus> {
 pub fn head(group: &Group) -> Option<&SiteName> {
     generation(group)?;
     if status(group).is_none() {
-        return group.status.active_site.as_ref();
+        return primary::verified_primary_since_probe(group).or(group.status.active_site.as_ref());
     }
     let record = history::failover_record(group).ok()??;
     Some(&group.site(&record.target)?.name)

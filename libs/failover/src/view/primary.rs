@@ -102,7 +102,7 @@ pub fn published(group: &Group) -> Option<&SiteName> {
 /// Returns the site that a run has verified writable, if the topology manager has not probed it since. A run's result
 /// is written before `activeSite` catches up. Without this, clients and DNS would be routed back to the fenced site
 /// after each failover, until the next poll (PF-PUB-01).
-fn verified_primary_since_probe(group: &Group) -> Option<&SiteName> {
+pub(crate) fn verified_primary_since_probe(group: &Group) -> Option<&SiteName> {
     let promoted = history::failover_record(group).ok().flatten();
     let promoted = promoted.map(|record| (record.time, record.target));
     let (time, site) = promoted

@@ -1,20 +1,26 @@
 //! The decisions about a group that follows an outside source.
 
+use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Follow, Mandate, Plan};
 use bloodraven_failover::standby::cutover::{Verdict, judge};
 use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record};
 use bloodraven_failover::view::ServerView;
 use bloodraven_types::annotation::STANDBY;
 use bloodraven_types::latest::{CutoverRequest, Group, SourceObservation, SourceSpec, SourceState, WritesStopped};
-use bloodraven_types::{ServerUuid, SiteState};
+use bloodraven_types::observation::{SemiSync, SemiSyncSource};
+use bloodraven_types::{Outcome, Phase, Reason, ServerUuid, SiteState};
 
 use crate::kit::groups::{orders, status_of};
-use crate::kit::{FRA, IAD, PDX, at, servers, site};
+use crate::kit::{FRA, IAD, PDX, World, at, facts, servers, site};
 
 const OUTSIDE: &str = "99999999-0000-4000-8000-000000000001";
 
+fn add_source(group: &mut Group) {
+    group.added_spec.source = Some(SourceSpec::new("legacy".to_owned(), 3306, "source".to_owned()));
+}
+
 fn standby() -> Group {
     let mut group = orders();
-    group.added_spec.source = Some(SourceSpec::new("legacy".to_owned(), 3306, "source".to_owned()));
+    add_source(&mut group);
     record::begin(&mut group, &site(IAD), at(0));
     group
 }
@@ -199,4 +205,73 @@ fn skipped_transactions_are_reported() {
         [SourceState::ReplicationFailed; 2]
     );
     assert_eq!(observe("1-13", 13), SourceState::Following);
+}
+
+/// A run that was admitted before the group became a standby takes no claim, even if its probes have passed.
+#[test]
+fn a_waiting_run_ends_when_the_group_becomes_a_standby() {
+    let mut world = World::at_phase(Phase::Admitting);
+    add_source(&mut world.group);
+    world.deliver(facts::granted_with_change(|_| {}));
+    world.assert_ended(Outcome::NotStarted, Reason::ConcurrentOperation);
+}
+
+/// A group that becomes a standby before a promotion is probed starts from the new primary, not from `activeSite`.
+#[test]
+fn the_first_head_is_the_site_that_was_just_promoted() {
+    let mut world = World::at_phase(Phase::Publishing);
+    world.group.status.active_site = Some(site(IAD));
+    add_source(&mut world.group);
+    assert_eq!(standby::head(&world.group), Some(&site(PDX)));
+}
+
+/// A pass that began in an ordinary group cannot enable semi-sync on the head, and the head's plan disables it if it is enabled.
+#[test]
+fn the_heads_applier_waits_for_no_acknowledgement() {
+    let (before, group) = (orders(), standby());
+    let desired = |group, mandate| Desired {
+        group,
+        site: &before.spec.sites[0],
+        source: &before.spec.sites[0],
+        mandate,
+    };
+    let stale = desired(&before, Mandate::SemiSync);
+    assert!(stale.is_allowed_by(&before) && !stale.is_allowed_by(&group));
+
+    let mut head = servers::replica(IAD);
+    let channel = &mut head.channels[0];
+    (channel.source_host, channel.source_port) = ("legacy".to_owned(), 3306);
+    (channel.source_uuid, channel.retrieved_gtid_set) = (OUTSIDE.parse().ok(), format!("{OUTSIDE}:1-10"));
+    head.gtid_executed = format!("{OUTSIDE}:1-8");
+    let unreachable = Finding::new(SourceState::Unreachable, "no response");
+    for outside in [Ok(Box::new(source(|_| {}))), Err(unreachable)] {
+        for enabled in [false, true] {
+            let source = SemiSyncSource {
+                enabled,
+                active: enabled,
+                lossless: true,
+                wait_for: 1,
+                clients: 0,
+                waiting: enabled.into(),
+            };
+            let evidence = Evidence {
+                server: Some(head.clone().try_into().unwrap()),
+                outside: Some(outside.clone()),
+                semi_sync: Some(SemiSync {
+                    source: Some(source),
+                    replica: None,
+                }),
+                settings: Some(Vec::new()),
+                ..Evidence::default()
+            };
+            let step = Follow::default()
+                .next(&desired(&group, Mandate::Head), &evidence, at(1))
+                .unwrap();
+            let stops_waiting = step
+                .actions
+                .into_iter()
+                .any(|action| action == Action::Change(Change::StopWaiting));
+            assert_eq!(stops_waiting, enabled, "{outside:?}");
+        }
+    }
 }

@@ -70,7 +70,7 @@ impl Plan for Follow {
         let is_connected =
             own.is_some_and(|channel| channel.io_running && channel.source_uuid == Some(source.server_uuid));
         if is_connected && head.is_applying() {
-            return Actions::NONE.done(followed);
+            return release_applier(desired, evidence)?.done(followed);
         }
         if let Some(reason) = evidence.reason_to_skip(desired)? {
             return Actions::NONE.done(report(SourceState::ReplicationFailed, reason));
@@ -197,7 +197,10 @@ fn hold(desired: &Desired<'_>, evidence: &Evidence, followed: Followed) -> Decis
     let is_unread = [SourceState::Unreachable, SourceState::LoginRejected].contains(&followed.finding.state);
     let must_stop = channel.io_running && (!is_unread || channel.source_heard_milliseconds > Some(MAX_SILENCE_MS));
     let must_apply = !channel.sql_running && !head.unapplied().is_empty();
-    if !must_stop && !must_apply || evidence.reason_to_skip(desired)?.is_some() {
+    if !must_stop && !must_apply {
+        return release_applier(desired, evidence)?.done(followed);
+    }
+    if evidence.reason_to_skip(desired)?.is_some() {
         return Actions::NONE.done(followed);
     }
     if must_stop {
@@ -214,6 +217,18 @@ fn start_applier(channel: &Channel, evidence: &Evidence) -> Result<Actions, Read
     Ok(Actions::of(Locking::Plain)
         .and_if(waits, Change::StopWaiting)
         .and(Change::StartApplier))
+}
+
+/// Lets a running applier commit, if semi-sync was enabled after it had started.
+fn release_applier(desired: &Desired<'_>, evidence: &Evidence) -> Result<Actions, Read> {
+    let is_held = !evidence.server()?.unapplied().is_empty()
+        && commits_wait(evidence)?
+        && evidence.reason_to_skip(desired)?.is_none();
+    Ok(if is_held {
+        Actions::NONE.and_locked(Change::StopWaiting)
+    } else {
+        Actions::NONE
+    })
 }
 
 /// The applier of a former primary would wait for acknowledgements.
