@@ -411,7 +411,7 @@ tests:
       - series: bloodraven_source_lag_seconds{job="b", instance="1", namespace="shop", group="orders"}
         values: -1x6 0 400x13
       - series: bloodraven_source_followed{job="b", instance="1", namespace="shop", group="stock"}
-        values: NaNx20
+        values: NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN NaN
     alert_rule_test:
       - eval_time: 6m
         alertname: MysqlSourceNotFollowed

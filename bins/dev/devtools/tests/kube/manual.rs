@@ -35,8 +35,9 @@ fn every_upgrade_uses_the_values_file() {
             } else {
                 "bloodraven"
             };
-            let is_complete =
-                line.contains("--namespace shop") && line.contains(&format!("--values {release}-values.yaml"));
+            // The guide to two clusters takes each namespace from its context.
+            let has_namespace = line.contains("--namespace shop") || line.contains("--kube-context");
+            let is_complete = has_namespace && line.contains(&format!("--values {release}-values.yaml"));
             assert!(
                 is_complete && !line.contains("--set") && !line.contains("reuse-values"),
                 "{}: {line}",
