@@ -381,8 +381,10 @@ impl WorldState {
         }
         let advances = active_reclone(before).is_some() && advanced == after.status;
         // A standby's annotation and `status.source` need no claim.
-        let is_source_changed = before.added_status.source != after.added_status.source;
-        let follows = (standby::is_standby(after) || is_source_changed) && before.status == after.status;
+        let mut completed = before.clone();
+        let completes_cutover =
+            standby::record::end(&mut completed).is_some() && completed.added_status == after.added_status;
+        let follows = (standby::is_standby(after) || completes_cutover) && before.status == after.status;
         let own = enlists || advances || follows || of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
             self.record_violation(
