@@ -13,7 +13,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
-use bloodraven_types::latest::{SourceObservation, SourceSpec};
+use bloodraven_types::latest::{RelayLogFiles, SourceObservation, SourceSpec};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
@@ -108,6 +108,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Whether the server has any application tables.
     fn has_tables(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
+
+    /// The relay log of the only channel. Empty without one.
+    fn relay_log_files(&mut self) -> impl Future<Output = Result<RelayLogFiles, DatabaseError>> + Send;
 
     /// The application tables as `schema.table`, each with its creation time. `None` if the account cannot list them.
     fn list_tables(&mut self) -> impl Future<Output = Result<Option<BTreeMap<String, String>>, DatabaseError>> + Send;

@@ -10,6 +10,7 @@ pub(crate) async fn apply(server: &mut Locked<impl DatabaseSession>, changes: &[
             Change::StopReceiver => server.stop_receiver().await,
             Change::StartReceiver => server.start_receiver().await,
             Change::StartApplier => server.apply_relay_log(false).await,
+            Change::StartApplierBefore(file) => server.apply_relay_log_before(file).await,
             Change::StopThreads => server.stop_replica().await,
             Change::StartThreads => server.start_replica().await,
             Change::RepointReceiver(source) => server.repoint_receiver(&address(source)).await,

@@ -12,7 +12,9 @@ use super::changes::apply;
 use super::empty_transactions;
 use super::mandate::{self, PassError};
 use super::reads::parse;
-use crate::common::partial_transaction::{drop_partial_transaction, replication_source};
+use crate::common::partial_transaction::{
+    drop_partial_transaction, replication_source, sources_without_new_transactions,
+};
 use crate::common::site_session::SiteSession;
 use crate::common::step_context::StepContext;
 use crate::common::{kills, prepared};
@@ -102,6 +104,12 @@ impl<'a, P: Ports> Pass<'a, P> {
             Action::ReturnSession => self.return_session().await,
             Action::Change(change) => apply(self.session.locked()?, &[change]).await?,
             Action::StartReceiverOnFullSource => self.start_receiver_on_full_source().await?,
+            // The head of a standby has no source in the group.
+            Action::DropPartialTransaction if desired.source.name == *site => {
+                let own = self.session().await?.observe().await?;
+                let sources = sources_without_new_transactions(ctx, group, &own);
+                drop_partial_transaction(self.session.locked()?, &ctx.clock, sources).await?;
+            }
             Action::DropPartialTransaction => {
                 let sources = async { vec![replication_source(desired.source)] };
                 drop_partial_transaction(self.session.locked()?, &ctx.clock, sources).await?;

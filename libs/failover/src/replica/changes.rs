@@ -35,6 +35,8 @@ pub enum Change {
     StartReceiver,
     /// `START REPLICA SQL_THREAD`.
     StartApplier,
+    /// Starts the applier, which stops when it reaches the relay log file with this name.
+    StartApplierBefore(String),
     /// `STOP REPLICA`.
     StopThreads,
     /// `START REPLICA`.
@@ -43,8 +45,8 @@ pub enum Change {
     RepointReceiver(Endpoint),
     /// Sets the source while both threads are stopped. This deletes the relay log, which may hold only these transactions.
     SetSource(Endpoint, GtidSet),
-    /// Gives a stopped receiver this outside source, and starts both threads. Unless the applier runs, this deletes the relay
-    /// log, which may hold only these transactions.
+    /// Gives a stopped receiver this outside source, and starts it. Unless the applier runs, this deletes the relay log, which
+    /// may hold only these transactions, and starts the applier with a limit before the new connection.
     FollowSource(Box<SourceSpec>, GtidSet),
     /// Stops the applier and sets `SOURCE_DELAY`.
     SetDelay(u64),

@@ -3,7 +3,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, SourceState};
 use bloodraven_types::text::counted;
 use bloodraven_types::{HolderIdentity, ServerUuid, SiteName, SiteSpec};
 
@@ -76,6 +76,9 @@ impl<'a> Comparison<'a> {
         outside: Option<&SourceView>,
     ) -> ConvergenceResult {
         let was_diverged = fitness::status_of(group, site).is_some_and(|status| status.divergent_gtid.is_some());
+        // A group that has left its source's history continues with the site that has the most of its own.
+        let outside =
+            outside.filter(|_| standby::status(group).is_none_or(|status| status.state != SourceState::Diverged));
         let is_ahead = |ahead| standby::is_merely_ahead(group, ahead, head, outside);
         if diverged.divergent.as_ref().is_some_and(is_ahead) && (outside.is_some() || !was_diverged) {
             return ConvergenceResult::pending(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity};
-use bloodraven_types::latest::Group;
+use bloodraven_types::latest::{Group, RelayLogFiles};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::{ServerUuid, SiteName};
 
@@ -58,6 +58,7 @@ pub enum Read {
         anew: bool,
     },
     HasTables,
+    RelayLog,
     Peers {
         sites: Vec<SiteName>,
     },
@@ -118,6 +119,8 @@ pub struct Evidence {
     pub outside: Option<Result<Box<SourceView>, Finding>>,
     /// Whether the site has application tables.
     pub has_tables: Option<bool>,
+    /// The applier's limit, and the files ahead of it.
+    pub relay_log: Option<RelayLogFiles>,
     /// The state of those of the sites that respond.
     pub peers: Option<Vec<ServerView>>,
 }

@@ -256,8 +256,10 @@ fn force(
         };
     }
     let can_apply = head.channels.iter().all(|channel| channel.sql_error.is_none());
-    if !head.unapplied().is_empty() && can_apply {
-        return Verdict::CatchUp(head.transactions());
+    let withheld = status.and_then(|status| status.withheld_gtid.as_deref()?.parse().ok());
+    let goal = head.transactions().subtract(&withheld.unwrap_or_default());
+    if !head.executed.contains(&goal) && can_apply {
+        return Verdict::CatchUp(goal);
     }
     Verdict::Proceed(Outcome {
         is_forced: true,

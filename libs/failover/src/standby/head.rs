@@ -121,9 +121,8 @@ pub fn choose<'a>(group: &'a Group, servers: &'a Servers, own: Option<&'a Writes
     let is_further = |other: GtidSet| {
         other != held && other.contains(&held) && is_merely_ahead(group, &other.subtract(&held), &held, None)
     };
-    let is_stuck = super::status(group).is_some_and(|status| {
-        ![SourceState::Following, SourceState::Connecting, SourceState::Diverged].contains(&status.state)
-    });
+    let is_stuck = super::status(group)
+        .is_some_and(|status| ![SourceState::Following, SourceState::Connecting].contains(&status.state));
     let further = eligible.filter(|(_, server)| is_stuck && is_further(server.transactions()));
     Some(further.max_by_key(rank).map_or(head, |(site, _)| site))
 }

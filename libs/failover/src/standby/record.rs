@@ -25,6 +25,10 @@ pub struct Followed {
     pub source: Option<Box<SourceView>>,
     /// The head's errant transactions that were just proven to change no data.
     pub harmless: GtidSet,
+    /// The source's `server_id`, if it has every transaction that the head has received or can receive on its connection.
+    pub compared_server_id: Option<u32>,
+    /// The transactions that the head has received and must not apply.
+    pub withheld: GtidSet,
 }
 
 impl From<Finding> for Followed {
@@ -34,6 +38,8 @@ impl From<Finding> for Followed {
             head: None,
             source: None,
             harmless: GtidSet::new(),
+            compared_server_id: None,
+            withheld: GtidSet::new(),
         }
     }
 }
@@ -79,9 +85,12 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     status.state = followed.finding.state;
     status.message.clone_from(&followed.finding.message);
     let channel = followed.head.as_ref().and_then(|head| head.channels.first());
+    // An applier that has stopped at its limit reports no lag.
     status.seconds_behind_source = channel
         .filter(|_| status.state == SourceState::Following)
-        .and_then(|channel| channel.seconds_behind_source);
+        .and_then(|channel| channel.seconds_behind_source.or(status.seconds_behind_source));
+    status.compared_server_id = followed.compared_server_id.or(status.compared_server_id);
+    status.withheld_gtid = (!followed.withheld.is_empty()).then(|| followed.withheld.to_string());
     add_to(&mut status.harmless_gtid, &followed.harmless);
     let Some((head, source)) = followed.head.as_ref().zip(followed.source.as_ref()) else {
         return;

@@ -99,6 +99,7 @@ fn channel_changes(replica: &Replica) -> String {
         | Change::Acknowledge(_)
         | Change::RequireAcknowledgements(_)
         | Change::SetTls(_)
+        | Change::StartApplierBefore(_)
         | Change::FollowSource(..)
         | Change::StopWaiting => None,
     }));

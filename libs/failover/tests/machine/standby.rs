@@ -1,11 +1,13 @@
 //! The decisions about a group that follows an outside source.
 
-use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Follow, Mandate, Plan};
+use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Follow, Mandate, Plan, Then};
 use bloodraven_failover::standby::cutover::{Verdict, judge};
 use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record};
 use bloodraven_failover::view::ServerView;
 use bloodraven_types::annotation::STANDBY;
-use bloodraven_types::latest::{CutoverRequest, Group, SourceObservation, SourceSpec, SourceState, WritesStopped};
+use bloodraven_types::latest::{
+    CutoverRequest, Group, RelayLogFile, RelayLogFiles, SourceObservation, SourceSpec, SourceState, WritesStopped,
+};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::{Outcome, Phase, Reason, ServerUuid, SiteState};
 
@@ -38,6 +40,17 @@ fn source(change: impl FnOnce(&mut SourceObservation)) -> SourceView {
     (source.read_only, source.gtid_executed) = (true, format!("{OUTSIDE}:1-10"));
     change(&mut source);
     source.try_into().unwrap()
+}
+
+/// Files from number 4 on, each with its sender and the number of the source's transactions before it. The limit is file 5.
+fn relay_log(files: &[(Option<u32>, u32)]) -> RelayLogFiles {
+    let mut log = RelayLogFiles::default();
+    (log.base_name, log.limit) = ("relay".to_owned(), Some(5));
+    for (number, (sender, before)) in (4..).zip(files) {
+        let previous = format!("{OUTSIDE}:1-{before}");
+        log.files.push(RelayLogFile::new(number, *sender, previous));
+    }
+    log
 }
 
 /// Only a cutover of its generation ends a standby, and neither a removed source nor an invalid annotation does.
@@ -162,6 +175,17 @@ fn the_head_moves_only_when_it_is_lost() {
     assert_eq!(head::choose(&group, &servers, None), Some(&site(PDX)));
 }
 
+/// A group that has diverged moves its head to a site with more of its history, so that this site does not count as errant.
+#[test]
+fn a_diverged_group_keeps_its_longest_history() {
+    let mut group = standby();
+    let servers = head::Servers::from([(IAD, 11), (PDX, 12)].map(|(name, count)| (site(name), view(name, count))));
+    for (state, expected) in [(SourceState::Following, IAD), (SourceState::Diverged, PDX)] {
+        group.added_status.source.as_mut().unwrap().state = state;
+        assert_eq!(head::choose(&group, &servers, None), Some(&site(expected)));
+    }
+}
+
 /// Until a source has taken over, a site that may lack the former primary's last transactions neither becomes the head nor is cut over.
 #[test]
 fn the_former_primarys_transactions_are_kept() {
@@ -262,6 +286,7 @@ fn the_heads_applier_waits_for_no_acknowledgement() {
                     replica: None,
                 }),
                 settings: Some(Vec::new()),
+                relay_log: Some(relay_log(&[])),
                 ..Evidence::default()
             };
             let step = Follow::default()
@@ -273,5 +298,68 @@ fn the_heads_applier_waits_for_no_acknowledgement() {
                 .any(|action| action == Action::Change(Change::StopWaiting));
             assert_eq!(stops_waiting, enabled, "{outside:?}");
         }
+    }
+}
+
+/// A head whose receiver has reconnected on its own applies the new server's transactions only if that server has all of its
+/// own. It applies those of the earlier server in any case, and discards the others once it is known to have diverged.
+#[test]
+fn the_applier_passes_only_compared_files() {
+    const SUCCESSOR: &str = "99999999-0000-4000-8000-000000000002";
+    let mut group = standby();
+    group.added_status.source.as_mut().unwrap().compared_server_id = Some(1);
+    let successor = |kept: u32| {
+        Ok(Box::new(source(|source| {
+            (source.server_uuid, source.server_id) = (SUCCESSOR.parse().unwrap(), 2);
+            source.gtid_executed = format!("{OUTSIDE}:1-{kept},{SUCCESSOR}:1-3");
+        })))
+    };
+    let unreachable = || Err(Finding::new(SourceState::Unreachable, "no response"));
+    let apply_before = |file: &str| vec![Change::StartApplierBefore(file.to_owned())];
+    let (site, foreign) = (&group.spec.sites[0], format!("{SUCCESSOR}:1-3"));
+    let discard = vec![
+        Change::StopThreads,
+        Change::SetSource(site.into(), foreign.parse().unwrap()),
+        Change::Detach,
+    ];
+    for (case, applied, outside, expected, withheld) in [
+        ("lossless", 8, successor(10), apply_before("relay.000008"), ""),
+        ("lossy", 8, successor(9), apply_before("relay.000007"), &foreign),
+        ("lossy, applied", 10, successor(9), discard, &foreign),
+        ("unknown", 8, unreachable(), apply_before("relay.000007"), &foreign),
+        ("unknown, applied", 10, unreachable(), Vec::new(), &foreign),
+    ] {
+        let mut head = servers::replica(IAD);
+        let channel = &mut head.channels[0];
+        (channel.source_host, channel.source_port) = ("legacy".to_owned(), 3306);
+        (channel.io_running, channel.sql_running) = (false, false);
+        channel.retrieved_gtid_set = format!("{OUTSIDE}:1-10,{foreign}");
+        head.gtid_executed = format!("{OUTSIDE}:1-{applied}");
+        let evidence = Evidence {
+            server: Some(head.try_into().unwrap()),
+            outside: Some(outside),
+            semi_sync: Some(SemiSync {
+                source: None,
+                replica: None,
+            }),
+            settings: Some(Vec::new()),
+            has_no_data_changes: Some(false),
+            relay_log: Some(relay_log(&[(Some(1), 1), (None, 8), (Some(1), 8), (Some(2), 10)])),
+            ..Evidence::default()
+        };
+        let desired = Desired {
+            group: &group,
+            site,
+            source: site,
+            mandate: Mandate::Head,
+        };
+        let step = Follow::default().next(&desired, &evidence, at(1)).unwrap();
+        let expected: Vec<Action> = expected.into_iter().map(Action::Change).collect();
+        let changes = step.actions.iter().filter(|action| matches!(action, Action::Change(_)));
+        assert_eq!(changes.cloned().collect::<Vec<_>>(), expected, "{case}");
+        let Then::Done(followed) = step.then else {
+            panic!("{case} has another stage");
+        };
+        assert_eq!(followed.withheld.to_string(), withheld, "{case}");
     }
 }

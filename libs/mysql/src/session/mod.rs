@@ -12,6 +12,7 @@ mod empty_transactions;
 mod keyring;
 mod lock_waits;
 mod port;
+mod relay_log;
 mod replication;
 mod role_lock;
 mod semi_sync;

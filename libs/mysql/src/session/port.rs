@@ -15,7 +15,7 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
-use bloodraven_types::latest::SourceSpec;
+use bloodraven_types::latest::{RelayLogFiles, SourceSpec};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
 use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
@@ -83,6 +83,10 @@ impl DatabaseSession for MysqlSession {
             parse_column(only_row(answer, 0)?, "gtid_purged")
         })
         .await
+    }
+
+    async fn relay_log_files(&mut self) -> Result<RelayLogFiles, DatabaseError> {
+        self.read_relay_log_files().await
     }
 
     async fn has_tables(&mut self) -> Result<bool, DatabaseError> {
@@ -423,6 +427,10 @@ impl RoleStatements for MysqlSession {
 
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
         self.start_applier(drop_delay).await
+    }
+
+    async fn apply_relay_log_before(&mut self, file: &str) -> Result<(), DatabaseError> {
+        self.start_applier_before(file).await
     }
 
     async fn stop_receiver(&mut self) -> Result<(), DatabaseError> {

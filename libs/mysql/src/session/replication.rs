@@ -11,7 +11,7 @@ use crate::channel_tls;
 use crate::options::ReplicationTls;
 use crate::rows::{self, ResultSets, column};
 use crate::source;
-use crate::statement::{Effect, SourceChange, Statement};
+use crate::statement::{Effect, SourceChange, Statement, quoted};
 
 const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
 
@@ -104,10 +104,17 @@ impl MysqlSession {
         if lost_relay_log.is_some() {
             self.reset_channel("RESET REPLICA", expendable).await?;
         }
-        let statement = Statement::with_password(Effect::Changes, &connector.options, |password| {
-            source::follow_statement(&connector, source, !is_applying, password)
+        let change = Statement::mutating(source::change_source_statement(source, !is_applying));
+        self.run(change.with_relay_log_check(expendable)).await?;
+        let log = self.read_relay_log_files().await?;
+        if let Some(last) = log.files.last() {
+            self.start_applier_before(&log.name(last.number + 1)).await?;
+        }
+        let start = Statement::with_password(Effect::Changes, &connector.options, |password| {
+            let user = quoted(&connector.options.user);
+            format!("START REPLICA IO_THREAD USER={user} PASSWORD={password}")
         });
-        self.run(statement.with_relay_log_check(expendable)).await.map(drop)
+        self.run(start).await.map(drop)
     }
 
     pub(super) async fn set_tls(&self, tls: &ChannelTls) -> Result<(), DatabaseError> {

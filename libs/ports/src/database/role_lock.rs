@@ -196,6 +196,7 @@ impl<S: DatabaseSession> Locked<S> {
         change_source(source: &ReplicationSource) -> ();
         change_source_discarding(source: &ReplicationSource, expendable: &GtidSet) -> ();
         apply_relay_log(drop_delay: bool) -> ();
+        apply_relay_log_before(file: &str) -> ();
         stop_receiver() -> ();
         start_receiver() -> ();
         start_replica() -> ();

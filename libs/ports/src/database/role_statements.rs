@@ -115,6 +115,9 @@ pub trait RoleStatements: Send {
     /// transaction is discarded.
     fn apply_relay_log(&mut self, drop_delay: bool) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
+    /// Starts the applier, which stops without an error when it reaches the relay log file with this name.
+    fn apply_relay_log_before(&mut self, file: &str) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
     /// `STOP REPLICA IO_THREAD` for all channels, after which the replica neither receives nor acknowledges anything.
     fn stop_receiver(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
@@ -147,9 +150,9 @@ pub trait RoleStatements: Send {
     /// verified.
     fn clone_from_outside(&mut self, donor: &OutsideDonor) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Points a stopped receiver at the outside source of a standby group, and starts both threads. The channel stores no
-    /// account and does not retry, so it connects only through this call. Unless the applier runs, this deletes the relay log,
-    /// which may hold only the `expendable` transactions.
+    /// Points a stopped receiver at the outside source of a standby group, and starts it. The channel stores no account, and
+    /// tries only once to reconnect. Unless the applier runs, this deletes the relay log, which may hold only the `expendable`
+    /// transactions, and starts the applier so that it stops before the first file of the new connection.
     fn follow_source(
         &mut self,
         source: &SourceSpec,

@@ -23,6 +23,7 @@ impl Server {
                 channel.io_error = Some(NO_ACCOUNT.to_owned());
             } else if channel.io_error.take().is_some() || !channel.io_started {
                 channel.io_started = true;
+                channel.files.connected_to = None;
                 channel.up_at = up_at;
                 channel.acknowledges = acknowledges;
             }
@@ -65,7 +66,7 @@ impl Server {
         self.start_receivers(up_at);
     }
 
-    /// Connects a stopped receiver to the outside source, and starts the applier.
+    /// Connects a stopped receiver to the outside source, and starts the applier with a limit.
     pub(crate) fn follow_source(&mut self, source: &ReplicationSource, up_at: Duration) -> Result<(), Refusal> {
         if self
             .channels
@@ -80,16 +81,20 @@ impl Server {
         self.receive_from(source, up_at);
         for channel in &mut self.channels {
             channel.connects_once = true;
-            channel.start(up_at);
+            channel.start_applier(Some(channel.files.end()), up_at);
         }
         Ok(())
     }
 
-    pub(crate) fn apply_relay_log(&mut self, drop_delay: bool, up_at: Duration) -> Result<(), Refusal> {
+    pub(crate) fn apply_relay_log(
+        &mut self,
+        drop_delay: bool,
+        limit: Option<u64>,
+        up_at: Duration,
+    ) -> Result<(), Refusal> {
         self.require_replica()?;
         for channel in &mut self.channels {
-            channel.sql_started = true;
-            channel.up_at = up_at;
+            channel.start_applier(limit, up_at);
             if drop_delay {
                 channel.delay = Duration::ZERO;
             }

@@ -86,7 +86,9 @@ impl WorldState {
             Statement::KillWaitingAppliers => server.stop_appliers(),
             Statement::ReceiveFrom(source) => server.receive_from(source, up_at),
             Statement::FollowSource(source, _) => server.follow_source(source, up_at).map_err(refuse)?,
-            Statement::ApplyRelayLog { drop_delay } => server.apply_relay_log(*drop_delay, up_at).map_err(refuse)?,
+            Statement::ApplyRelayLog { drop_delay, limit } => {
+                server.apply_relay_log(*drop_delay, *limit, up_at).map_err(refuse)?
+            }
             Statement::ResetReplicaAll => server.reset_replica_all().map_err(refuse)?,
             Statement::ChangeSource(source, _) => server.change_source(source).map_err(refuse)?,
             Statement::StartReplica => server.start_replica(up_at).map_err(refuse)?,

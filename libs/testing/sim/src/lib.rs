@@ -40,6 +40,7 @@ pub mod processes;
 pub mod publication;
 mod published;
 pub mod random;
+mod relay_files;
 mod replica;
 mod replication;
 mod requests;

@@ -7,12 +7,14 @@ use bloodraven_types::SiteName;
 use bloodraven_types::latest::SourceObservation;
 
 use crate::mutant::Mutant;
+use crate::relay_files::server_id;
 use crate::world::WorldState;
 
 impl WorldState {
     /// What the topology manager reads from the source.
     pub(crate) fn describe_source(&self, seen: ServerObservation) -> SourceObservation {
         let mut source = SourceObservation::new(seen.server_uuid, "8.4.2".to_owned());
+        source.server_id = server_id(seen.server_uuid);
         source.read_only = seen.read_only || self.has_mutant(Mutant::SourceTakenForReadOnly);
         (source.super_read_only, source.is_replica) = (seen.super_read_only, !seen.channels.is_empty());
         let executed: GtidSet = seen.gtid_executed.parse().unwrap_or_default();
@@ -29,21 +31,20 @@ impl WorldState {
         source
     }
 
-    /// Stops a receiver that connects only once, if its source is lost or replaced.
+    /// Stops a receiver without retries if its source is lost. If another server has taken the address, it connects to that.
     pub(crate) fn end_lost_connections(&mut self, site: &SiteName) {
         let channel = self.servers.get(site).and_then(|server| server.channels.first());
         let Some(channel) = channel.filter(|channel| channel.connects_once && channel.is_receiving(self.now)) else {
             return;
         };
         let source = self.source_of(channel).filter(|source| self.can_send_to(source, site));
-        if source.is_none_or(|source| channel.source_uuid.is_some_and(|known| known != source.uuid)) {
-            for channel in self
-                .servers
-                .get_mut(site)
-                .into_iter()
-                .flat_map(|server| &mut server.channels)
-            {
+        let source = source.map(|source| source.uuid);
+        let server = self.servers.get_mut(site);
+        for channel in server.into_iter().flat_map(|server| &mut server.channels) {
+            if source.is_none() {
                 channel.io_error = Some("Error reconnecting to source".to_owned());
+            } else if channel.source_uuid != source {
+                channel.position = 0;
             }
         }
     }

@@ -7,6 +7,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Channel;
 use bloodraven_types::ServerUuid;
 
+use crate::relay_files::RelayFiles;
 use crate::transaction::CommittedTransaction;
 
 /// Network latency of a transaction between sites.
@@ -27,7 +28,7 @@ pub struct Replica {
     pub sql_started: bool,
     /// Whether the IO thread acknowledges what it receives.
     pub acknowledges: bool,
-    /// Whether the IO thread stops for good when it loses its connection, because the channel has no retries and no account.
+    /// Whether the IO thread stops for good when it cannot reconnect at once, because the channel has no retries and no account.
     pub connects_once: bool,
     /// When the threads finish starting.
     pub up_at: Duration,
@@ -47,6 +48,8 @@ pub struct Replica {
     pub(crate) position: usize,
     /// The relay log: transactions received but not yet applied.
     pub(crate) relay: VecDeque<CommittedTransaction>,
+    /// Its files.
+    pub(crate) files: RelayFiles,
     /// All GTIDs received since the channel was created.
     pub received: GtidSet,
     /// When the channel last heard from its source.
@@ -73,6 +76,7 @@ impl Replica {
             sql_error: None,
             position: 0,
             relay: VecDeque::new(),
+            files: RelayFiles::default(),
             received: GtidSet::new(),
             last_heartbeat_at: None,
         }
@@ -81,6 +85,14 @@ impl Replica {
     /// Starts both threads; they are up at `at`.
     pub fn start(&mut self, at: Duration) {
         self.io_started = true;
+        self.start_applier(None, at);
+    }
+
+    /// A running applier keeps its limit.
+    pub(crate) const fn start_applier(&mut self, limit: Option<u64>, at: Duration) {
+        if !self.sql_started {
+            self.files.limit = limit;
+        }
         self.sql_started = true;
         self.up_at = at;
     }
@@ -88,6 +100,7 @@ impl Replica {
     /// Simulates `relay_log_recovery`: unapplied transactions must be fetched again, if the source still has them.
     pub(crate) fn lose_relay_log(&mut self) {
         self.relay.clear();
+        self.files = RelayFiles::default();
         self.received = GtidSet::new();
         self.position = 0;
         self.last_heartbeat_at = None;

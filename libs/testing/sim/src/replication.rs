@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bloodraven_types::SiteName;
 
+use crate::mutant::Mutant;
 use crate::replica::Replica;
 use crate::server::{Link, Server};
+use crate::transaction::CommittedTransaction;
 use crate::world::WorldState;
 
 impl WorldState {
@@ -143,6 +145,11 @@ impl WorldState {
             };
             channel.position = position;
             channel.source_uuid = Some(source_uuid);
+            // Nothing depends on the files of other channels.
+            let has_files = channel.connects_once || channel.files.limit.is_some();
+            if channel.files.connected_to.replace(source_uuid) != Some(source_uuid) && has_files {
+                channel.files.rotate(&channel.received);
+            }
             moved |= !fresh.is_empty();
             for one in fresh {
                 let (origin, number) = (one.transaction.origin.as_uuid(), one.transaction.number);
@@ -151,13 +158,16 @@ impl WorldState {
                     let _ = channel.received.insert_interval(origin, None, number, number);
                 }
                 channel.relay.push_back(one);
+                if channel.files.write() && has_files {
+                    channel.files.rotate(&channel.received);
+                }
             }
         }
         moved
     }
 
     fn apply_at(&mut self, site: &SiteName) -> bool {
-        let now = self.now;
+        let (now, has_limits) = (self.now, !self.has_mutant(Mutant::ApplierLimitIgnored));
         let Some(server) = self.servers.get_mut(site) else {
             return false;
         };
@@ -171,13 +181,13 @@ impl WorldState {
         }
         let mut due = Vec::new();
         for channel in server.channels.iter_mut().filter(|channel| channel.is_applying(now)) {
-            while let Some(next) = channel
-                .relay
-                .front()
-                .filter(|next| next.at + channel.lag + channel.delay <= now)
-            {
-                due.push(next.transaction);
-                channel.relay.pop_front();
+            loop {
+                channel.sql_started = !(has_limits && channel.files.is_at_limit(channel.relay.len()));
+                let is_due = |next: &mut CommittedTransaction| next.at + channel.lag + channel.delay <= now;
+                match channel.relay.pop_front_if(|next| channel.sql_started && is_due(next)) {
+                    Some(next) => due.push(next.transaction),
+                    None => break,
+                }
             }
         }
         let mut moved = false;

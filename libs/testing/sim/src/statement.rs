@@ -82,6 +82,7 @@ pub(crate) enum Statement {
     StartReplica,
     ApplyRelayLog {
         drop_delay: bool,
+        limit: Option<u64>,
     },
     ScheduledEvents,
     EnableEvent(ScheduledEvent),

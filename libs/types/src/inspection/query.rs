@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{ChannelSettings, ServerSettings};
+use crate::latest::RelayLogFiles;
 use crate::requirements::Version;
 use crate::sql::quoted;
 
@@ -197,7 +198,9 @@ fn parse_channel(row: &Row, configurations: &[Row]) -> Result<ChannelSettings, P
         connecting: receiver == "Connecting",
         runs: receiver == "Yes" && applies,
         applies,
-        until: Some(text(row, "until_condition")?.to_owned()).filter(|condition| condition != "None"),
+        until: Some(text(row, "until_condition")?.to_owned()).filter(|condition| {
+            condition != "None" && !RelayLogFiles::is_limit(condition, text(row, "until_log_pos").unwrap_or_default())
+        }),
         has_certificate: presents_certificate(row)?,
         ..ChannelSettings::default()
     };

@@ -9,6 +9,7 @@ mod cache_snapshot;
 mod data_problems;
 mod encryption;
 mod events;
+mod relay_log;
 mod sidecar;
 mod source;
 mod spec;
@@ -21,6 +22,7 @@ pub use cache_snapshot::{CacheSnapshot, SnapshotState};
 pub use data_problems::{DataProblems, ServerProblems};
 pub use encryption::{KeyNumber, NeededKey};
 pub use events::{AddedEventReason, AnyEventReason};
+pub use relay_log::{RelayLogFile, RelayLogFiles};
 pub use sidecar::{SidecarReport, UnfencedShutdown};
 pub use source::{
     Cutover, CutoverRequest, CutoverState, FOLLOWING_CONDITION, SourceObservation, SourceSpec, SourceState,

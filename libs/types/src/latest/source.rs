@@ -166,6 +166,12 @@ pub struct SourceStatus {
     /// The source's transactions that the head has passed over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_gtid: Option<String>,
+    /// The `server_id` of the last server that was seen to have all of the head's transactions.
+    #[serde(default, rename = "comparedServerID", skip_serializing_if = "Option::is_none")]
+    pub compared_server_id: Option<u32>,
+    /// The transactions that the head has received from another server than that one, and does not apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withheld_gtid: Option<String>,
     /// The proof that no site accepts writes any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_stopped: Option<WritesStopped>,
@@ -193,6 +199,8 @@ impl SourceStatus {
             discarded_gtid: None,
             harmless_gtid: None,
             skipped_gtid: None,
+            compared_server_id: None,
+            withheld_gtid: None,
             writes_stopped: None,
             cutover: None,
             cutover_dry_run: None,
@@ -320,6 +328,8 @@ impl Cutover {
 pub struct SourceObservation {
     /// `@@server_uuid`.
     pub server_uuid: ServerUuid,
+    /// `@@server_id`.
+    pub server_id: u32,
     /// `VERSION()`.
     pub version: String,
     /// Whether `gtid_mode` is `ON`, and the server logs what it replicates.
@@ -351,6 +361,7 @@ impl SourceObservation {
     pub const fn new(server_uuid: ServerUuid, version: String) -> Self {
         Self {
             server_uuid,
+            server_id: 1,
             version,
             logs_gtids: true,
             read_only: false,

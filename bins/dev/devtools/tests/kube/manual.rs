@@ -35,10 +35,8 @@ fn every_upgrade_uses_the_values_file() {
             } else {
                 "bloodraven"
             };
-            // The guide to two clusters takes each namespace from its context.
-            let has_namespace = line.contains("--namespace shop")
-                || path.ends_with("docs/standby.md") && line.contains("--kube-context west");
-            let is_complete = has_namespace && line.contains(&format!("--values {release}-values.yaml"));
+            let is_complete =
+                line.contains("--namespace shop") && line.contains(&format!("--values {release}-values.yaml"));
             assert!(
                 is_complete && !line.contains("--set") && !line.contains("reuse-values"),
                 "{}: {line}",

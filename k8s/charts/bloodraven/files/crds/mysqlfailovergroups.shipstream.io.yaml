@@ -3124,6 +3124,13 @@ spec:
                   address:
                     description: The source's host and port.
                     type: string
+                  comparedServerID:
+                    description: >-
+                      The `server_id` of the last server that was seen to have all of the head's
+                      transactions.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   cutover:
                     description: The latest cutover.
                     properties:
@@ -3259,6 +3266,11 @@ spec:
                     - NoHead
                     - SourceRemoved
                     - CutOver
+                    type: string
+                  withheldGtid:
+                    description: >-
+                      The transactions that the head has received from another server than that one,
+                      and does not apply.
                     type: string
                   writesStopped:
                     description: The proof that no site accepts writes any more.

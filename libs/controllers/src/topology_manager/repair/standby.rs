@@ -145,7 +145,9 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             self.report_change(&group, &next).await;
         }
         let is_waiting = Box::pin(self.serve_requests(&next, &head)).await?;
-        Ok(is_waiting || standby::status(&next).is_some_and(|status| status.state == SourceState::Connecting))
+        // Under a claim the head is left alone, and each pass would only log in to the source again.
+        let is_connecting = standby::status(&next).is_some_and(|status| status.state == SourceState::Connecting);
+        Ok(is_waiting || is_connecting && claim::holder(&next) == Claim::Free)
     }
 
     /// The state of the head. `None` if it is unknown at the moment.

@@ -2,6 +2,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ConvergenceReason;
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::{SiteSpec, Timestamp};
 
@@ -77,13 +78,14 @@ impl Plan for Convergence {
                 };
                 Ok(Step { actions, then })
             }
-            Stage::CheckRelayLog(diverged) if has_idle_relay_log(evidence.server()?) => {
+            Stage::CheckRelayLog(diverged) if has_idle_relay_log(desired.group, evidence.server()?) => {
                 Actions::of(Locking::Plain).then(Self(Stage::ApplyRelayLog(diverged.clone())))
             }
             Stage::CheckRelayLog(diverged) => Actions::NONE.then(Self(Stage::Diverged(diverged.clone()))),
             Stage::ApplyRelayLog(diverged) => {
                 let mut actions = Actions::NONE;
-                if evidence.reason_to_skip(desired)?.is_none() && has_idle_relay_log(evidence.server()?) {
+                if evidence.reason_to_skip(desired)?.is_none() && has_idle_relay_log(desired.group, evidence.server()?)
+                {
                     actions = actions.and(Notice::ApplyingRelayLog).and(Change::StartApplier);
                 }
                 actions
@@ -217,7 +219,12 @@ fn stop_reason(channel: &Channel, primary: &SiteSpec) -> Option<ConvergenceResul
     points_to(channel, primary).then_some(problem)
 }
 
-fn has_idle_relay_log(server: &ServerView) -> bool {
-    let is_stopped = |channel: &Channel| !channel.sql_running && channel.sql_error.is_none();
+/// The relay log of a standby's former head does not count. Nothing in it was acknowledged, and it may hold a second history.
+fn has_idle_relay_log(group: &Group, server: &ServerView) -> bool {
+    let is_from_outside = |channel: &Channel| {
+        group.added_status.source.is_some() && !group.spec.sites.iter().any(|site| points_to(channel, site))
+    };
+    let is_stopped =
+        |channel: &Channel| !channel.sql_running && channel.sql_error.is_none() && !is_from_outside(channel);
     !server.unapplied().is_empty() && server.channels.iter().any(is_stopped)
 }

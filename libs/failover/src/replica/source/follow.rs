@@ -1,15 +1,17 @@
 //! Makes the head of a standby replicate from the outside source, if both have one history.
 //!
 //! The source's address can lead to another server at any time, and MySQL would merge that server's history with the head's.
-//! So the channel neither retries nor stores its account, and every connection follows a comparison.
+//! So the channel stores no account, every connection that the controllers make follows a comparison, and the applier
+//! [waits for one](super::admission) after any other.
 
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::Timestamp;
-use bloodraven_types::latest::{SourceSpec, SourceState};
+use bloodraven_types::latest::{RelayLogFiles, SourceSpec, SourceState};
 use bloodraven_types::observation::Channel;
 
+use super::admission::{Admission, Trusted, admit};
 use crate::repair::evidence::is_relay_log_unreadable;
 use crate::replica::changes::Change;
 use crate::replica::desired::Desired;
@@ -21,7 +23,7 @@ use crate::view::ServerView;
 
 /// The longest backoff between connections. Each follows a login to the source, so most of them succeed.
 const CONNECT_MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// A receiver that hears nothing for this long is stopped, before its timeout makes it connect again.
+/// A receiver that hears nothing for this long is stopped, so that it connects as soon as the source responds again.
 const MAX_SILENCE_MS: u64 = 3_000;
 
 /// One pass over the head.
@@ -41,6 +43,8 @@ impl Plan for Follow {
 
     fn next(&self, desired: &Desired<'_>, evidence: &Evidence, _: Timestamp) -> Decision<Self> {
         let is_connecting = matches!(self.0, Stage::Connect(_));
+        // In this order, so that the comparison covers everything in the listed files.
+        let log = evidence.relay_log.as_ref().ok_or(Read::RelayLog)?;
         let (head, (followed, spec)) = (evidence.server()?, compare(desired, evidence, is_connecting)?);
         let report = |state, message: String| Followed {
             finding: Finding::new(state, message),
@@ -51,10 +55,11 @@ impl Plan for Follow {
         }
         let channel = head.channels.first();
         let Some((spec, source)) = spec.zip(followed.source.as_deref()) else {
-            return hold(desired, evidence, followed);
+            return hold(desired, evidence, log, followed);
         };
+        let admission = admit(log, head, trusted(desired, &followed));
         if let Stage::Connect(error) = &self.0 {
-            let actions = connect(head, spec, source, evidence)?;
+            let actions = connect(head, spec, source, admission, evidence)?;
             return actions.done(match error {
                 Some(error) => report(
                     SourceState::ReplicationFailed,
@@ -69,20 +74,27 @@ impl Plan for Follow {
         let own = channel.filter(|channel| (&channel.source_host, channel.source_port) == (&spec.host, spec.port));
         let is_connected =
             own.is_some_and(|channel| channel.io_running && channel.source_uuid == Some(source.server_uuid));
-        if is_connected && head.is_applying() {
+        let is_unlimited = log.limit.is_none() && channel.is_some_and(|channel| channel.sql_running);
+        if is_connected && head.is_applying() && !is_unlimited {
             return release_applier(desired, evidence)?.done(followed);
         }
         if let Some(reason) = evidence.reason_to_skip(desired)? {
             return Actions::NONE.done(report(SourceState::ReplicationFailed, reason));
         }
         let is_unreadable = channel.is_some_and(is_relay_log_unreadable);
-        if let Some(channel) = channel.filter(|channel| !channel.sql_running && !is_unreadable) {
-            let actions = start_applier(channel, evidence)?;
+        // A receiver that is connected to another server than the compared one is stopped first.
+        let is_withheld = admission
+            .as_ref()
+            .is_some_and(|admission| !admission.withheld.is_empty());
+        if let Some(channel) = channel.filter(|channel| !channel.sql_running && !is_unreadable && !is_withheld) {
+            let actions = start_applier(channel, admission, evidence)?;
             return actions.done(match &channel.sql_error {
                 Some(error) => report(
                     SourceState::ReplicationFailed,
                     format!("the head's applier stops with an error, which its error log has in full: {error}"),
                 ),
+                // The applier has merely reached its limit.
+                None if is_connected && followed_before(desired) == Some(SourceState::Following) => followed,
                 None => report(SourceState::Connecting, "the head's applier is starting".to_owned()),
             });
         }
@@ -108,14 +120,25 @@ impl Plan for Follow {
                 ),
             });
         }
+        // Only a stopped applier can be given a limit.
         Actions::of(Locking::Plain)
             .and_if(channel.is_some(), Change::StopReceiver)
+            .and_if(is_unlimited && commits_wait(evidence)?, Change::StopWaiting)
+            .and_if(is_unlimited, Action::DropPartialTransaction)
+            .and_if(is_unlimited, Change::StopThreads)
             .then(Self(Stage::Connect(error)))
     }
 }
 
 fn followed_before(desired: &Desired<'_>) -> Option<SourceState> {
     standby::status(desired.group).map(|status| status.state)
+}
+
+fn trusted(desired: &Desired<'_>, followed: &Followed) -> Trusted {
+    match followed.compared_server_id {
+        Some(_) => Trusted::All,
+        None => Trusted::SentBy(standby::status(desired.group).and_then(|status| status.compared_server_id)),
+    }
 }
 
 /// Compares the head with the source. Returns the source's settings if the head may replicate from it.
@@ -162,6 +185,9 @@ fn compare<'a>(
         obstacle = (!is_empty && !evidence.has_tables.ok_or(Read::HasTables)?).then(|| Finding::needs_seed(group));
     }
     let spec = obstacle.is_none().then_some(spec);
+    let has_other_source = |channel: &Channel| channel.io_running && channel.source_uuid != Some(source.server_uuid);
+    followed.compared_server_id =
+        (spec.is_some() && !head.channels.iter().any(has_other_source)).then_some(source.server_id);
     followed.finding = obstacle.unwrap_or_else(|| {
         Finding::new(
             SourceState::Following,
@@ -187,17 +213,25 @@ fn accept_loss(desired: &Desired<'_>) -> String {
     )
 }
 
-/// Keeps the head from receiving more, and lets it apply what it has. A receiver that still hears a source which the controllers
-/// cannot read is left alone.
-fn hold(desired: &Desired<'_>, evidence: &Evidence, followed: Followed) -> Decision<Follow> {
+/// Keeps the head from receiving more, and lets it apply what it has from the compared server. A receiver that still hears a
+/// source which the controllers cannot read is left alone.
+fn hold(desired: &Desired<'_>, evidence: &Evidence, log: &RelayLogFiles, mut followed: Followed) -> Decision<Follow> {
     let head = evidence.server()?;
     let Some(channel) = head.channels.first() else {
         return Actions::NONE.done(followed);
     };
+    let admission = admit(log, head, trusted(desired, &followed));
+    if let Some(admission) = &admission {
+        followed.withheld.clone_from(&admission.withheld);
+    }
     let is_unread = [SourceState::Unreachable, SourceState::LoginRejected].contains(&followed.finding.state);
     let must_stop = channel.io_running && (!is_unread || channel.source_heard_milliseconds > Some(MAX_SILENCE_MS));
-    let must_apply = !channel.sql_running && !head.unapplied().is_empty();
-    if !must_stop && !must_apply {
+    let must_apply = !channel.sql_running && !followed.withheld.contains(&head.unapplied());
+    // An applier that starts without a limit, as after a restart, would apply the other history.
+    let must_discard = followed.finding.state == SourceState::Diverged
+        && !followed.withheld.is_empty()
+        && (followed.source.as_ref()).is_some_and(|source| source.logged.contains(&followed.withheld));
+    if !must_stop && !must_apply && !must_discard {
         return release_applier(desired, evidence)?.done(followed);
     }
     if evidence.reason_to_skip(desired)?.is_some() {
@@ -206,17 +240,28 @@ fn hold(desired: &Desired<'_>, evidence: &Evidence, followed: Followed) -> Decis
     if must_stop {
         return Actions::NONE.and_locked(Change::StopReceiver).done(followed);
     }
-    start_applier(channel, evidence)?.done(followed)
+    if must_apply {
+        return start_applier(channel, admission, evidence)?.done(followed);
+    }
+    Actions::of(Locking::Plain)
+        .and(Notice::DiscardingRelayLog(followed.withheld.clone()))
+        .and(Change::StopThreads)
+        .and(Change::SetSource(desired.source.into(), followed.withheld.clone()))
+        .and(Change::Detach)
+        .done(followed)
 }
 
-fn start_applier(channel: &Channel, evidence: &Evidence) -> Result<Actions, Read> {
+fn start_applier(channel: &Channel, admission: Option<Admission>, evidence: &Evidence) -> Result<Actions, Read> {
+    let Some(Admission { limit, .. }) = admission else {
+        return Ok(Actions::NONE);
+    };
     let waits = commits_wait(evidence)?;
     if channel.sql_error.is_some() && !evidence.may_restart(FAILING_MAX_BACKOFF)? {
         return Ok(Actions::NONE);
     }
     Ok(Actions::of(Locking::Plain)
         .and_if(waits, Change::StopWaiting)
-        .and(Change::StartApplier))
+        .and(Change::StartApplierBefore(limit)))
 }
 
 /// Lets a running applier commit, if semi-sync was enabled after it had started.
@@ -237,7 +282,13 @@ fn commits_wait(evidence: &Evidence) -> Result<bool, Read> {
 }
 
 /// The head acknowledges nothing: the source's own failovers would not look for those commits here.
-fn connect(head: &ServerView, spec: &SourceSpec, source: &SourceView, evidence: &Evidence) -> Result<Actions, Read> {
+fn connect(
+    head: &ServerView,
+    spec: &SourceSpec,
+    source: &SourceView,
+    admission: Option<Admission>,
+    evidence: &Evidence,
+) -> Result<Actions, Read> {
     let is_unreadable = head.channels.first().is_some_and(is_relay_log_unreadable);
     let is_refetchable = is_unreadable && head.executed.contains(&source.purged);
     let expendable = if is_refetchable {
@@ -245,10 +296,13 @@ fn connect(head: &ServerView, spec: &SourceSpec, source: &SourceView, evidence: 
     } else {
         GtidSet::new()
     };
+    // A running applier keeps the relay log when the source is changed.
+    let admission = admission.filter(|_| !is_unreadable && !head.unapplied().is_empty());
     Ok(Actions::of(Notice::FollowingSource(spec.address()))
         .and(Action::CountRestart)
         .and_if(commits_wait(evidence)?, Change::StopWaiting)
         .and(Change::Acknowledge(false))
         .and_if(is_unreadable, Change::StopThreads)
+        .and_all(admission.map(|admission| Change::StartApplierBefore(admission.limit)))
         .and(Change::FollowSource(Box::new(spec.clone()), expendable)))
 }

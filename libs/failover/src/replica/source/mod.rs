@@ -1,5 +1,6 @@
 //! The plans that give a replica its source.
 
+mod admission;
 mod after_promotion;
 mod convergence;
 mod follow;

@@ -161,7 +161,9 @@ impl Replica {
                 });
                 evidence.peers = Some(peers.collect());
             }
-            Read::Outside { .. } | Read::HasTables => panic!("only the plan of a head reads an outside source"),
+            Read::Outside { .. } | Read::HasTables | Read::RelayLog => {
+                panic!("only the plan of a head reads an outside source")
+            }
             Read::Commits => panic!("only the primary's plan reads its own commits"),
         }
     }
@@ -189,6 +191,7 @@ impl Replica {
             | Change::SetTls(_)
             | Change::Detach
             | Change::RequireAcknowledgements(_)
+            | Change::StartApplierBefore(_)
             | Change::FollowSource(..) => {
                 panic!("unexpected {change:?}")
             }

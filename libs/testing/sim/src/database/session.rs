@@ -12,7 +12,7 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
-use bloodraven_types::latest::SourceSpec;
+use bloodraven_types::latest::{RelayLogFiles, SourceSpec};
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::tls::ChannelTls;
 
@@ -68,6 +68,16 @@ impl DatabaseSession for SimSession {
 
     async fn ping(&mut self) -> Result<(), DatabaseError> {
         self.read_executed_text().await.map(drop)
+    }
+
+    async fn relay_log_files(&mut self) -> Result<RelayLogFiles, DatabaseError> {
+        self.read_executed_text().await?;
+        let state = self.world.state();
+        let channel = state.servers.get(&self.site).and_then(|server| server.channels.first());
+        Ok(channel.map_or_else(RelayLogFiles::default, |channel| {
+            let is_stopped = !channel.sql_started || channel.sql_error.is_some();
+            channel.files.describe(is_stopped.then_some(channel.relay.len()))
+        }))
     }
 
     async fn has_tables(&mut self) -> Result<bool, DatabaseError> {
@@ -465,7 +475,14 @@ impl RoleStatements for SimSession {
     }
 
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
-        self.execute(Statement::ApplyRelayLog { drop_delay }).await
+        let limit = None;
+        self.execute(Statement::ApplyRelayLog { drop_delay, limit }).await
+    }
+
+    async fn apply_relay_log_before(&mut self, file: &str) -> Result<(), DatabaseError> {
+        let (_, number) = RelayLogFiles::parse_name(file).ok_or_else(|| self.unexpected(Kind::ApplyRelayLog))?;
+        let (drop_delay, limit) = (false, Some(number));
+        self.execute(Statement::ApplyRelayLog { drop_delay, limit }).await
     }
 
     async fn stop_receiver(&mut self) -> Result<(), DatabaseError> {

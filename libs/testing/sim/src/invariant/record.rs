@@ -381,10 +381,7 @@ impl WorldState {
         }
         let advances = active_reclone(before).is_some() && advanced == after.status;
         // A standby's annotation and `status.source` need no claim.
-        let mut completed = before.clone();
-        let completes_cutover =
-            standby::record::end(&mut completed).is_some() && completed.added_status == after.added_status;
-        let follows = (standby::is_standby(after) || completes_cutover) && before.status == after.status;
+        let follows = standby::is_standby(after) && before.status == after.status;
         let own = enlists || advances || follows || of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
             self.record_violation(

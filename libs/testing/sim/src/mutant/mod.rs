@@ -121,6 +121,7 @@ mutants! {
     CutoverBeforeCatchUp "a cutover takes the head for caught up with its source",
     FormerPrimaryTakenForFenced "a new standby reports that its writes have stopped before they have",
     SourceNotCompared "the head is connected to a source that lacks some of its transactions",
+    ApplierLimitIgnored "the head applies what it receives after MySQL has reconnected on its own",
 }
 
 impl fmt::Display for Mutant {

@@ -234,13 +234,18 @@ fn take_over(state: &mut WorldState) -> bool {
             .ok()
     });
     let head = standby::head(group).and_then(|head| state.servers.get(head));
-    let head = head.map(|head| (head.address.clone(), head.executed.clone()));
-    let Some(((stopped, (head, executed)), server)) = stopped.zip(head).zip(state.server(OUTSIDE)) else {
+    let (head, now) = (head.cloned(), state.now());
+    let Some(((stopped, head), server)) = stopped.zip(head).zip(state.server(OUTSIDE)) else {
         return false;
     };
-    if !server.executed.contains(&stopped.union(&executed)) {
-        if server.channels.iter().all(|channel| channel.source != head) {
-            server.channels = vec![Replica::running(head, Duration::ZERO)];
+    let history = stopped.union(&head.executed);
+    // It has what an emergency failover has left behind. A group would report that, and be seeded again.
+    if !history.contains(&server.executed) {
+        server.become_clone_of(&head, now);
+    }
+    if !server.executed.contains(&history) {
+        if server.channels.iter().all(|channel| channel.source != head.address) {
+            server.channels = vec![Replica::running(head.address, Duration::ZERO)];
         }
         return false;
     }

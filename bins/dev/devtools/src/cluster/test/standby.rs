@@ -164,6 +164,11 @@ fn add_standby(manual: &Manual<'_>, east: &Client, west: &Client) -> anyhow::Res
         ));
         manual.replace(host, format!("mysql-{GROUP}-primary.{}.svc", client.namespace));
     }
+    // Of two such flags, Helm uses the last.
+    manual.replace(
+        "--values west-values.yaml",
+        format!("--values west-values.yaml --namespace={}", west.namespace),
+    );
     let function = manual.read(ACCOUNT, "sh")?.concat();
     manual.remember(
         function

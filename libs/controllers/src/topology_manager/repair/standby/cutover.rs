@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::lineage::record_promotion;
+use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::check_claim_available;
 use bloodraven_failover::standby::cutover::{self as rule, Outcome, Verdict};
 use bloodraven_failover::standby::{self, Mark, SourceView, head, record};
@@ -167,15 +168,14 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
                 .take_verified(&ServerAddress::administrative(group, head))
                 .await?;
             let verdict = loop {
-                let verdict = self
-                    .judge(group, request, &mut session, SourceRead::State)
-                    .await?
-                    .verdict;
+                let Judged { verdict, server, .. } =
+                    self.judge(group, request, &mut session, SourceRead::State).await?;
                 let left = end.saturating_sub(ctx.clock.monotonic());
                 match (&verdict, &obstacle) {
                     (Verdict::Refuse(_), _) => break verdict,
                     (_, Some(obstacle)) => break Verdict::Wait(obstacle.clone()),
-                    _ if left.is_zero() => break verdict,
+                    // An applier that has reached its limit needs the next pass.
+                    _ if left.is_zero() || !server.is_applying() => break verdict,
                     (Verdict::AwaitSource(_), None) => ctx.clock.sleep(SOURCE_POLL_INTERVAL).await,
                     // In short steps, because the source's fence may have disconnected the receiver.
                     (Verdict::CatchUp(goal), None)
@@ -391,12 +391,14 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         outcome.map(drop).map_err(NotWritable::into)
     }
 
-    /// Brings the status in line with the annotation, also after a restart.
+    /// Brings the status in line with the annotation, also after a restart. The group is an ordinary one by now, so this waits
+    /// for an operation that holds its claim. After a conflict, the next pass repeats it.
     pub(super) async fn complete_cutover(&self, group: &Group) -> Result<(), Blocked> {
-        let Some(message) = record::end(&mut group.clone()) else {
+        let mut next = group.clone();
+        let Some(message) = record::end(&mut next).filter(|_| claim::holder(group) == Claim::Free) else {
             return Ok(());
         };
-        self.update(group, |group| drop(record::end(group))).await?;
+        self.ctx.store.write_status(&next, &next.status).await?;
         tracing::info!(group = %group.key, detail = message, "cutover succeeded");
         self.ctx
             .store

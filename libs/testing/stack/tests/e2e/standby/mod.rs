@@ -3,6 +3,7 @@
 mod groups;
 mod migration;
 mod problems;
+mod reconnects;
 mod seeding;
 
 use std::time::Duration;

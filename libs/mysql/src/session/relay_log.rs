@@ -1,0 +1,77 @@
+//! Lists the files of the relay log, and lets the applier run up to one of them.
+
+use bloodraven_ports::DatabaseError;
+use bloodraven_types::latest::{RelayLogFile, RelayLogFiles};
+
+use super::MysqlSession;
+use crate::rows::{self, ResultSets, RowParseError, column, rows};
+use crate::statement::{Statement, quoted};
+
+/// The most files that are listed for an applier with a limit. Each takes a round trip.
+const MAX_FILES: usize = 16;
+/// A file begins with the replica's two events. The sender's `Rotate` or `Format_desc` follows.
+const HEADER_EVENTS: usize = 3;
+/// `ER_ERROR_WHEN_EXECUTING_COMMAND`: the file does not exist, or cannot be read.
+const NO_SUCH_FILE: u16 = 1220;
+
+impl MysqlSession {
+    /// MySQL has no statement that lists the files, so their numbers are tried in turn.
+    pub(super) async fn read_relay_log_files(&self) -> Result<RelayLogFiles, DatabaseError> {
+        let status = Statement::read_only(rows::CHANNELS_QUERY);
+        let (mut log, first) = self.read(status, self.statement_timeout(), parse_status).await?;
+        let Some(first) = first else { return Ok(log) };
+        let count = log.limit.map_or(usize::MAX, |_| MAX_FILES);
+        for number in (first..).take(count) {
+            let name = quoted(&log.name(number));
+            let header = Statement::read_only(format!("SHOW RELAYLOG EVENTS IN {name} LIMIT {HEADER_EVENTS}"));
+            let parse = |answer: &ResultSets| parse_header(number, answer);
+            match self.read(header, self.statement_timeout(), parse).await {
+                Err(DatabaseError::Refused { code: NO_SUCH_FILE, .. }) => break,
+                file => log.files.push(file?),
+            }
+        }
+        // The applier's own file is damaged. Starting the applier reports that.
+        if log.files.is_empty() {
+            log.files.push(RelayLogFile::new(first, None, String::new()));
+        }
+        Ok(log)
+    }
+
+    pub(super) async fn start_applier_before(&self, file: &str) -> Result<(), DatabaseError> {
+        let text = format!(
+            "START REPLICA SQL_THREAD UNTIL RELAY_LOG_FILE={}, RELAY_LOG_POS={}",
+            quoted(file),
+            RelayLogFiles::LIMIT_POSITION
+        );
+        self.run(Statement::mutating(text)).await.map(drop)
+    }
+}
+
+/// Also returns the number of the file that a stopped applier is in.
+fn parse_status(answer: &ResultSets) -> Result<(RelayLogFiles, Option<u64>), RowParseError> {
+    let mut log = RelayLogFiles::default();
+    let Some(row) = rows(answer, 0).first() else {
+        return Ok((log, None));
+    };
+    let text = |name| column::<Option<String>>(row, name).map(Option::unwrap_or_default);
+    if RelayLogFiles::is_limit(&text("Until_Condition")?, &text("Until_Log_Pos")?) {
+        log.limit = RelayLogFiles::parse_name(&text("Until_Log_File")?).map(|(_, number)| number);
+    }
+    let (current, is_stopped) = (text("Relay_Log_File")?, text("Replica_SQL_Running")? != "Yes");
+    let (base_name, number) = RelayLogFiles::parse_name(&current).unzip();
+    base_name.unwrap_or_default().clone_into(&mut log.base_name);
+    Ok((log, number.filter(|_| is_stopped)))
+}
+
+fn parse_header(number: u64, answer: &ResultSets) -> Result<RelayLogFile, RowParseError> {
+    let (mut file, mut own) = (RelayLogFile::new(number, None, String::new()), None);
+    for event in rows(answer, 0) {
+        let server: u32 = column(event, "Server_id")?;
+        if server != *own.get_or_insert(server) {
+            file.sender = Some(server);
+        } else if column::<String>(event, "Event_type")? == "Previous_gtids" {
+            file.previous_gtids = column(event, "Info")?;
+        }
+    }
+    Ok(file)
+}
