@@ -12,7 +12,7 @@ use crate::view::ServerView;
 /// The files that are known to continue the head's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trusted {
-    /// The comparison with the source has covered all of them.
+    /// A comparison has covered all of them.
     All,
     /// Those from the server with this `server_id`, which passed an earlier comparison.
     SentBy(Option<u32>),
@@ -23,8 +23,8 @@ pub(super) enum Trusted {
 pub(super) struct Admission {
     /// The name of the first file that it must not apply.
     pub(super) limit: String,
-    /// The transactions that the head has received from there on.
-    pub(super) withheld: GtidSet,
+    /// The transactions that the head has received from there on. `None` if that file does not exist yet, or was not listed.
+    pub(super) withheld: Option<GtidSet>,
 }
 
 /// Judges files that were listed before `head` was observed. `None` if the applier was still running then.
@@ -41,11 +41,11 @@ pub(super) fn admit(log: &RelayLogFiles, head: &ServerView, trusted: Trusted) ->
     Some(match log.files.iter().find(is_foreign) {
         Some(file) => Admission {
             limit: log.name(file.number),
-            withheld: (head.unapplied()).subtract(&file.previous_gtids.parse().unwrap_or_default()),
+            withheld: Some((head.unapplied()).subtract(&file.previous_gtids.parse().unwrap_or_default())),
         },
         None => Admission {
             limit: log.name(log.limit.unwrap_or_default().max(last.number + 1)),
-            withheld: GtidSet::new(),
+            withheld: None,
         },
     })
 }

@@ -19,7 +19,7 @@ use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, Read};
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
 use crate::standby::record::Followed;
 use crate::standby::{self, Finding, SourceView};
-use crate::view::ServerView;
+use crate::view::{ServerView, points_to};
 
 /// The longest backoff between connections. Each follows a login to the source, so most of them succeed.
 const CONNECT_MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl Plan for Follow {
         let Some((spec, source)) = spec.zip(followed.source.as_deref()) else {
             return hold(desired, evidence, log, followed);
         };
-        let admission = admit(log, head, trusted(desired, &followed));
+        let admission = admit(log, head, trusted(desired, head, &followed));
         if let Stage::Connect(error) = &self.0 {
             let actions = connect(head, spec, source, admission, evidence)?;
             return actions.done(match error {
@@ -83,9 +83,7 @@ impl Plan for Follow {
         }
         let is_unreadable = channel.is_some_and(is_relay_log_unreadable);
         // A receiver that is connected to another server than the compared one is stopped first.
-        let is_withheld = admission
-            .as_ref()
-            .is_some_and(|admission| !admission.withheld.is_empty());
+        let is_withheld = admission.as_ref().is_some_and(|admission| admission.withheld.is_some());
         if let Some(channel) = channel.filter(|channel| !channel.sql_running && !is_unreadable && !is_withheld) {
             let actions = start_applier(channel, admission, evidence)?;
             return actions.done(match &channel.sql_error {
@@ -134,10 +132,13 @@ fn followed_before(desired: &Desired<'_>) -> Option<SourceState> {
     standby::status(desired.group).map(|status| status.state)
 }
 
-fn trusted(desired: &Desired<'_>, followed: &Followed) -> Trusted {
-    match followed.compared_server_id {
-        Some(_) => Trusted::All,
-        None => Trusted::SentBy(standby::status(desired.group).and_then(|status| status.compared_server_id)),
+/// A former head was compared with its successor before it was pointed at that.
+fn trusted(desired: &Desired<'_>, head: &ServerView, followed: &Followed) -> Trusted {
+    let is_in_group = |channel: &Channel| desired.group.spec.sites.iter().any(|site| points_to(channel, site));
+    if followed.compared_server_id.is_some() || head.channels.iter().any(is_in_group) {
+        Trusted::All
+    } else {
+        Trusted::SentBy(standby::status(desired.group).and_then(|status| status.compared_server_id))
     }
 }
 
@@ -220,10 +221,10 @@ fn hold(desired: &Desired<'_>, evidence: &Evidence, log: &RelayLogFiles, mut fol
     let Some(channel) = head.channels.first() else {
         return Actions::NONE.done(followed);
     };
-    let admission = admit(log, head, trusted(desired, &followed));
-    if let Some(admission) = &admission {
-        followed.withheld.clone_from(&admission.withheld);
-    }
+    let admission = admit(log, head, trusted(desired, head, &followed));
+    followed.withheld = (admission.as_ref())
+        .and_then(|admission| admission.withheld.clone())
+        .unwrap_or_default();
     let is_unread = [SourceState::Unreachable, SourceState::LoginRejected].contains(&followed.finding.state);
     let must_stop = channel.io_running && (!is_unread || channel.source_heard_milliseconds > Some(MAX_SILENCE_MS));
     let must_apply = !channel.sql_running && !followed.withheld.contains(&head.unapplied());

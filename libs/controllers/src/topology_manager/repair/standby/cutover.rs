@@ -20,6 +20,7 @@ use bloodraven_ports::{
     Clock, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation, Sidecars, SourceRead, StoreError,
 };
 use bloodraven_types::annotation::{CUTOVER, CUTOVER_DRY_RUN, STANDBY};
+use bloodraven_types::group::ClaimKind;
 use bloodraven_types::latest::{AddedEventReason, Cutover, CutoverRequest, CutoverState, Group};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{SiteSpec, Timestamp};
@@ -392,10 +393,18 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
     }
 
     /// Brings the status in line with the annotation, also after a restart. The group is an ordinary one by now, so this waits
-    /// for an operation that holds its claim. After a conflict, the next pass repeats it.
+    /// for any operation other than a repair. After a conflict, the next pass repeats it.
     pub(super) async fn complete_cutover(&self, group: &Group) -> Result<(), Blocked> {
         let mut next = group.clone();
-        let Some(message) = record::end(&mut next).filter(|_| claim::holder(group) == Claim::Free) else {
+        let may_write = matches!(
+            claim::holder(group),
+            Claim::Free
+                | Claim::Other {
+                    kind: ClaimKind::Recovery,
+                    ..
+                }
+        );
+        let Some(message) = record::end(&mut next).filter(|_| may_write) else {
             return Ok(());
         };
         self.ctx.store.write_status(&next, &next.status).await?;
