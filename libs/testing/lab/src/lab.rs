@@ -218,7 +218,9 @@ impl Lab {
 
     /// Starts a process without waiting for it.
     pub(crate) fn launch(&self, name: &ProcessName) -> Result<(), LabError> {
-        let (_, exit) = self.spec(name)?.spawn()?;
+        let Some(exit) = self.spec(name)?.spawn()? else {
+            return Ok(());
+        };
         self.exits
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

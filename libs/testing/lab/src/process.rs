@@ -244,7 +244,13 @@ impl ProcessSpec {
     }
 
     /// Starts the process in its own session, redirects its output to its log, and records its ID in its directory.
-    pub(crate) fn spawn(&self) -> Result<(ProcessId, ExitCell), LabError> {
+    /// Returns `None` if it runs already: a server that exits to be restarted may also be started by a test at that moment.
+    pub(crate) fn spawn(&self) -> Result<Option<ExitCell>, LabError> {
+        static SPAWNING: Mutex<()> = Mutex::new(());
+        let _alone = SPAWNING.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.state() != ProcessState::Stopped {
+            return Ok(None);
+        }
         for stale in &self.stale_files {
             files::remove_all(stale)?;
         }
@@ -289,7 +295,7 @@ impl ProcessSpec {
             source,
         })?;
         files::write_private(&self.id_file(), &json).inspect_err(|_| id.signal(Signal::SIGKILL))?;
-        Ok((id, exit))
+        Ok(Some(exit))
     }
 
     fn spawn_error(&self, error: &std::io::Error) -> LabError {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bloodraven_lab::{Account, Credentials, Lab, LabOptions, ProcessName, Series, SiteOptions, SiteRole};
+use bloodraven_lab::{Account, Credentials, Lab, LabError, LabOptions, ProcessName, Series, SiteOptions, SiteRole};
 use bloodraven_ledger::{Ledger, Options, prepare};
 use bloodraven_types::latest::{Group, SourceState};
 use bloodraven_types::names::CREDENTIALS_LABEL;
@@ -250,8 +250,9 @@ impl Stack {
         let supervise = async {
             loop {
                 for server in self.lab.sites().iter().map(|node| ProcessName::mysql(&node.site)) {
-                    if self.lab.process_state(&server)? == bloodraven_lab::ProcessState::Stopped {
-                        self.lab.start(&server).await?;
+                    match self.lab.start(&server).await {
+                        Ok(()) | Err(LabError::WrongState { .. }) => {}
+                        Err(error) => return Err(error.into()),
                     }
                 }
                 tokio::time::sleep(PINNED_CLIENT_RETRY_INTERVAL).await;
