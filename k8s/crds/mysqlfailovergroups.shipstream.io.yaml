@@ -3124,13 +3124,25 @@ spec:
                   address:
                     description: The source's host and port.
                     type: string
-                  comparedServerID:
-                    description: >-
-                      The `server_id` of the last server that was seen to have all of the head's
-                      transactions.
-                    format: int64
-                    minimum: 0
-                    type: integer
+                  compared:
+                    description: The last server at that address that had all of the head's transactions.
+                    properties:
+                      gtidExecuted:
+                        description: Its transactions when it was compared.
+                        type: string
+                      isReplica:
+                        description: >-
+                          Whether it had a replication channel, so that its later transactions may be
+                          those of other servers.
+                        type: boolean
+                      serverUUID:
+                        description: Its `server_uuid`.
+                        format: uuid
+                        type: string
+                    required:
+                    - gtidExecuted
+                    - serverUUID
+                    type: object
                   cutover:
                     description: The latest cutover.
                     properties:

@@ -22,8 +22,8 @@ use crate::version;
 const MAX_SESSION_AGE: Duration = Duration::from_secs(5);
 
 /// Each statement sees a state that is no older than that of the one before. `SHOW REPLICAS` only checks a privilege.
-const STATE_QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.server_id AS server_id, VERSION() AS version, \
-     @@GLOBAL.read_only AS read_only, @@GLOBAL.super_read_only AS super_read_only, @@GLOBAL.gtid_mode = 'ON' AND @@GLOBAL.log_bin AS logs_gtids, \
+const STATE_QUERY: &str = "SELECT @@server_uuid AS server_uuid, VERSION() AS version, @@GLOBAL.read_only AS read_only, \
+     @@GLOBAL.super_read_only AS super_read_only, @@GLOBAL.gtid_mode = 'ON' AND @@GLOBAL.log_bin AS logs_gtids, \
      IS_USED_LOCK('bloodraven.lease') IS NOT NULL OR IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS is_in_group, \
      REGEXP_REPLACE(@@GLOBAL.gtid_owned, '#[0-9]+', '') AS gtid_owned; \
      SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_purged AS gtid_purged; SHOW REPLICA STATUS; SHOW REPLICAS";
@@ -204,7 +204,6 @@ async fn read_state(connection: &mut Connection, limit: Duration) -> Result<Sour
 fn parse_state(answer: &ResultSets) -> Result<SourceObservation, RowParseError> {
     let (row, sets) = (only_row(answer, 0)?, only_row(answer, 1)?);
     let mut seen = SourceObservation::new(parse_column(row, "server_uuid")?, display_column(row, "version")?);
-    seen.server_id = column(row, "server_id")?;
     (seen.read_only, seen.super_read_only) = (column(row, "read_only")?, column(row, "super_read_only")?);
     (seen.logs_gtids, seen.is_in_group) = (column(row, "logs_gtids")?, column(row, "is_in_group")?);
     seen.gtid_owned = column::<Option<String>>(row, "gtid_owned")?.unwrap_or_default();

@@ -189,13 +189,7 @@ impl<P: Ports> Pass<'_, P> {
         let result = match verdict {
             Verdict::Diverged(result) if standby::is_standby(group) => {
                 let outside = ctx.sessions.read_source(group, SourceRead::State).await.ok();
-                Some(Comparison::reconsider(
-                    group,
-                    desired.name(),
-                    result,
-                    &executed,
-                    outside.as_ref(),
-                ))
+                Some(comparison.reconsider(group, desired.name(), result, &executed, outside.as_ref()))
             }
             Verdict::Diverged(result) => Some(result),
             Verdict::Repoint(kept) => comparison.find_purged_gap(&kept, &source.read_gtid_purged().await?),

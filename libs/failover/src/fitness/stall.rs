@@ -37,6 +37,19 @@ pub struct Stall {
     allowance: Duration,
 }
 
+const STORAGE_MESSAGE: &str = "commits hang in the state \"waiting for handler commit\", which means that the disk is full or \
+     does not respond; check the server's error log and free space on its volumes";
+
+/// `spec.replication.maxCommitStallSeconds`, unless that is 0.
+fn limit(group: &Group) -> Option<Duration> {
+    let seconds = group
+        .spec
+        .replication
+        .max_commit_stall_seconds
+        .unwrap_or(DEFAULT_MAX_STALL_SECONDS);
+    (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+}
+
 impl Stall {
     /// The stall after this probe, given the one before it.
     pub(super) fn from_probe(
@@ -78,14 +91,14 @@ impl Stall {
     /// Missing acknowledgements are a fault of the replicas or their links, or a large transaction in transit, and
     /// nothing shows that another primary would get them sooner.
     pub fn exceeds_limit(&self, group: &Group) -> bool {
-        let limit = group
-            .spec
-            .replication
-            .max_commit_stall_seconds
-            .unwrap_or(DEFAULT_MAX_STALL_SECONDS);
-        limit > 0
-            && self.cause == CommitWait::Storage
-            && self.seen.saturating_sub(self.cause_since) >= Duration::from_secs(limit.into()) + self.allowance
+        self.cause == CommitWait::Storage
+            && limit(group).is_some_and(|limit| self.seen.saturating_sub(self.cause_since) >= limit + self.allowance)
+    }
+
+    /// The same for a replica's recorded problem, which appears only after the allowance for its largest transaction.
+    pub(crate) fn has_exceeded_limit(group: &Group, problem: &SiteProblem, now: Timestamp) -> bool {
+        problem.message == STORAGE_MESSAGE
+            && (problem.since.zip(limit(group))).is_some_and(|(since, limit)| now.since(since) >= limit)
     }
 
     /// When the commits were first seen to wait.
@@ -117,9 +130,7 @@ impl Stall {
         } else if self.cause == CommitWait::GlobalLock {
             "commits wait for the global read lock (FLUSH TABLES WITH READ LOCK); let the backup finish, or KILL its session".to_owned()
         } else {
-            "commits hang in the state \"waiting for handler commit\", which means that the disk is full or does not respond; check the \
-             server's error log and free space on its volumes"
-                .to_owned()
+            STORAGE_MESSAGE.to_owned()
         }
     }
 }

@@ -50,7 +50,7 @@ pub const fn derive_recovery_state(state: ConvergenceState, reason: ConvergenceR
 
 /// Whether a site may drop these transactions from its relay log: the emergency failover that replaced their origin
 /// knew everything that had been acknowledged, and this site had no part in that. Keeping them would cost a delayed
-/// replica a reclone.
+/// replica a reclone. The same holds for what a standby's former head has received from another server than the source.
 pub fn may_discard_received(group: &Group, site: &SiteName, unapplied: &GtidSet) -> bool {
     let discards = |run: &EmergencyFailover| {
         let heard = run.ackers_heard.as_ref()?;
@@ -62,8 +62,9 @@ pub fn may_discard_received(group: &Group, site: &SiteName, unapplied: &GtidSet)
         let is_primary = run.is_live() || follow_up::last_failover_target(group) == run.target_site;
         Some(is_primary && !is_chosen && !heard.heard.contains(site) && unapplied.without(origin.as_uuid()).is_empty())
     };
-    delay_before_failover(group, site).is_some()
-        && group.status.emergency.as_deref().and_then(discards).unwrap_or(false)
+    crate::standby::received::are_foreign(group, site, unapplied)
+        || delay_before_failover(group, site).is_some()
+            && group.status.emergency.as_deref().and_then(discards).unwrap_or(false)
 }
 
 /// The `SOURCE_DELAY` that the site had when the latest emergency failover surveyed it.

@@ -11,7 +11,7 @@ use super::result::ConvergenceResult;
 use crate::fitness;
 use crate::health::topology::missing_purged_transactions;
 use crate::lineage::{History, SiteData};
-use crate::standby::{self, SourceView};
+use crate::standby::{self, SourceView, received};
 use crate::view::{ServerView, points_to};
 
 /// A replica that has been read, and whose primary has not.
@@ -69,6 +69,7 @@ impl<'a> Comparison<'a> {
     /// The result for a site of a standby that has transactions which its head lacks. That is no divergence if they come from
     /// the outside source. While that does not respond, an earlier verdict stands.
     pub fn reconsider(
+        &self,
         group: &Group,
         site: &SiteName,
         diverged: ConvergenceResult,
@@ -79,7 +80,8 @@ impl<'a> Comparison<'a> {
         // A group that has left its source's history continues with the site that has the most of its own.
         let outside =
             outside.filter(|_| standby::status(group).is_none_or(|status| status.state != SourceState::Diverged));
-        let is_ahead = |ahead| standby::is_merely_ahead(group, ahead, head, outside);
+        let uncompared = received::uncompared(group, self.replica, received::last_compared(group));
+        let is_ahead = |ahead| !uncompared.contains(ahead) && standby::is_merely_ahead(group, ahead, head, outside);
         if diverged.divergent.as_ref().is_some_and(is_ahead) && (outside.is_some() || !was_diverged) {
             return ConvergenceResult::pending(
                 ConvergenceReason::SourceMismatch,

@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{FailoverRecord, GroupStatus};
 use bloodraven_types::latest::{Group, SourceState, WritesStopped};
 use bloodraven_types::{LeaseState, SiteName, SiteRole, SiteState, Timestamp, WriteLease};
 
+use super::received::usable_transactions;
 use super::source::is_merely_ahead;
 use crate::fitness;
 use crate::health::detection::{PrimaryState, SiteDetector};
@@ -56,6 +57,30 @@ pub fn is_in_question(group: &Group) -> bool {
     super::status(group).is_none_or(|status| status.state != SourceState::Following) || usable_head(group).is_none()
 }
 
+/// The problem of a site whose commits hang.
+pub fn find_stall<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SiteProblem> {
+    let problems = &fitness::status_of(group, site)?.problems;
+    fitness::find_problem(problems, fitness::code::COMMITS_BLOCKED).filter(|problem| problem.since.is_some())
+}
+
+/// Why no site replaces an unreachable head.
+pub fn explain_absence(group: &Group, head: &SiteName) -> String {
+    let others = group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| site.name != *head && site.role == SiteRole::PrimaryCandidate);
+    let reasons = others.map(|site| {
+        let obstacle =
+            find_obstacle(group, &site.name).unwrap_or("is not known to have all of the group's transactions");
+        format!("; \"{}\" {obstacle}", site.name)
+    });
+    format!(
+        "the head \"{head}\" is unreachable, and no candidate can replace it{}",
+        reasons.collect::<String>()
+    )
+}
+
 fn usable_head(group: &Group) -> Option<&SiteName> {
     super::head(group).filter(|head| {
         group
@@ -80,9 +105,14 @@ pub fn has_history(own: &WritesStopped, site: &SiteName, executed: &GtidSet) -> 
     }
 }
 
-/// The site that should be the head. A head that responds stays, unless it cannot get transactions that another site has. With
-/// `own`, only a site that has [that history](own_history) replaces the former primary.
-pub fn choose<'a>(group: &'a Group, servers: &'a Servers, own: Option<&'a WritesStopped>) -> Option<&'a SiteName> {
+/// The site that should be the head. A head that responds stays, unless its storage has stalled, or it cannot get transactions
+/// that another site has. With `own`, only a site that has [that history](own_history) replaces the former primary.
+pub fn choose<'a>(
+    group: &'a Group,
+    servers: &'a Servers,
+    own: Option<&'a WritesStopped>,
+    now: Timestamp,
+) -> Option<&'a SiteName> {
     let former = own
         .and_then(|own| own.former_primary.as_ref())
         .filter(|former| group.site(former).is_some());
@@ -96,7 +126,7 @@ pub fn choose<'a>(group: &'a Group, servers: &'a Servers, own: Option<&'a Writes
         let mut sites = group.spec.sites.iter();
         let has_source_in_group = |site| server.channels.iter().any(|channel| points_to(channel, site));
         (
-            server.transactions().count(),
+            usable_transactions(group, server).count(),
             primary::last_known(group) == Some(*site),
             !sites.any(has_source_in_group),
             Reverse(priorities.iter().position(|name| name == *site).unwrap_or(usize::MAX)),
@@ -109,13 +139,16 @@ pub fn choose<'a>(group: &'a Group, servers: &'a Servers, own: Option<&'a Writes
             .is_none_or(|server| !reclone::has_discarded_data(&server.executed))
     };
     let is_chosen = |head: &&SiteName| super::status(group).is_some() || former.is_none_or(|former| former == *head);
-    let Some(head) = usable_head(group).filter(has_data).filter(is_chosen) else {
+    let can_commit = |head: &&SiteName| {
+        !find_stall(group, head).is_some_and(|stall| fitness::Stall::has_exceeded_limit(group, stall, now))
+    };
+    let Some(head) = usable_head(group).filter(has_data).filter(is_chosen).filter(can_commit) else {
         return eligible
             .max_by_key(rank)
             .map(|(site, _)| site)
             .or(former.filter(|_| super::status(group).is_none()));
     };
-    let Some(held) = servers.get(head).map(ServerView::transactions) else {
+    let Some(held) = servers.get(head).map(|server| usable_transactions(group, server)) else {
         return Some(head);
     };
     let is_further = |other: GtidSet| {
@@ -123,7 +156,7 @@ pub fn choose<'a>(group: &'a Group, servers: &'a Servers, own: Option<&'a Writes
     };
     let is_stuck = super::status(group)
         .is_some_and(|status| ![SourceState::Following, SourceState::Connecting].contains(&status.state));
-    let further = eligible.filter(|(_, server)| is_stuck && is_further(server.transactions()));
+    let further = eligible.filter(|(_, server)| is_stuck && is_further(usable_transactions(group, server)));
     Some(further.max_by_key(rank).map_or(head, |(site, _)| site))
 }
 

@@ -12,6 +12,7 @@
 
 pub mod cutover;
 pub mod head;
+pub mod received;
 pub mod record;
 mod source;
 pub mod summary;

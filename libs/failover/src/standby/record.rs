@@ -1,7 +1,7 @@
 //! Changes to the status of a standby.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::{CutoverState, Group, SourceState, SourceStatus};
+use bloodraven_types::latest::{ComparedSource, CutoverState, Group, SourceState, SourceStatus};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::schedule::EventSchedule;
 use bloodraven_types::{SiteName, Timestamp};
@@ -25,8 +25,8 @@ pub struct Followed {
     pub source: Option<Box<SourceView>>,
     /// The head's errant transactions that were just proven to change no data.
     pub harmless: GtidSet,
-    /// The source's `server_id`, if it has every transaction that the head has received or can receive on its connection.
-    pub compared_server_id: Option<u32>,
+    /// The source, if it has every transaction that the head has received or can receive on its connection.
+    pub compared: Option<ComparedSource>,
     /// The transactions that the head has received and must not apply.
     pub withheld: GtidSet,
 }
@@ -38,7 +38,7 @@ impl From<Finding> for Followed {
             head: None,
             source: None,
             harmless: GtidSet::new(),
-            compared_server_id: None,
+            compared: None,
             withheld: GtidSet::new(),
         }
     }
@@ -89,7 +89,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     status.seconds_behind_source = channel
         .filter(|_| status.state == SourceState::Following)
         .and_then(|channel| channel.seconds_behind_source.or(status.seconds_behind_source));
-    status.compared_server_id = followed.compared_server_id.or(status.compared_server_id);
+    status.compared = followed.compared.clone().or(status.compared.take());
     status.withheld_gtid = (!followed.withheld.is_empty()).then(|| followed.withheld.to_string());
     add_to(&mut status.harmless_gtid, &followed.harmless);
     let Some((head, source)) = followed.head.as_ref().zip(followed.source.as_ref()) else {
@@ -203,6 +203,10 @@ pub fn is_same_apart_from_progress(before: &Group, now: &Group) -> bool {
     let steady = |group: &Group| {
         let mut status = group.added_status.source.clone()?;
         (status.gtid_executed, status.last_seen, status.missing_transactions) = (None, None, None);
+        status
+            .compared
+            .iter_mut()
+            .for_each(|source| source.gtid_executed.clear());
         let limit = u64::from(group.spec.replication.max_lag_seconds);
         Some((status.seconds_behind_source.take() > Some(limit), status))
     };

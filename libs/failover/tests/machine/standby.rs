@@ -6,7 +6,8 @@ use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record
 use bloodraven_failover::view::ServerView;
 use bloodraven_types::annotation::STANDBY;
 use bloodraven_types::latest::{
-    CutoverRequest, Group, RelayLogFile, RelayLogFiles, SourceObservation, SourceSpec, SourceState, WritesStopped,
+    ComparedSource, CutoverRequest, Group, RelayLogFile, RelayLogFiles, SourceObservation, SourceSpec, SourceState,
+    WritesStopped,
 };
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::{Outcome, Phase, Reason, ServerUuid, SiteState};
@@ -42,13 +43,13 @@ fn source(change: impl FnOnce(&mut SourceObservation)) -> SourceView {
     source.try_into().unwrap()
 }
 
-/// Files from number 4 on, each with its sender and the number of the source's transactions before it. The limit is file 5.
-fn relay_log(files: &[(Option<u32>, u32)]) -> RelayLogFiles {
+/// Files from number 4 on, each with the number of the source's transactions before it. The limit is file 5.
+fn relay_log(files: &[u32]) -> RelayLogFiles {
     let mut log = RelayLogFiles::default();
     (log.base_name, log.limit) = ("relay".to_owned(), Some(5));
-    for (number, (sender, before)) in (4..).zip(files) {
-        let previous = format!("{OUTSIDE}:1-{before}");
-        log.files.push(RelayLogFile::new(number, *sender, previous));
+    for (number, before) in (4..).zip(files) {
+        log.files
+            .push(RelayLogFile::new(number, format!("{OUTSIDE}:1-{before}")));
     }
     log
 }
@@ -164,15 +165,15 @@ fn the_head_moves_only_when_it_is_lost() {
     let mut group = standby();
     let mut servers =
         head::Servers::from([(IAD, 8), (PDX, 9), (FRA, 10)].map(|(name, count)| (site(name), view(name, count))));
-    assert_eq!(head::choose(&group, &servers, None), Some(&site(IAD)));
+    assert_eq!(head::choose(&group, &servers, None, at(1)), Some(&site(IAD)));
     servers.remove(&site(IAD));
     assert_eq!(
-        head::choose(&group, &servers, None),
+        head::choose(&group, &servers, None, at(1)),
         Some(&site(IAD)),
         "one missed probe"
     );
     status_of(&mut group, IAD).state = SiteState::Unreachable;
-    assert_eq!(head::choose(&group, &servers, None), Some(&site(PDX)));
+    assert_eq!(head::choose(&group, &servers, None, at(1)), Some(&site(PDX)));
 }
 
 /// A group that has diverged moves its head to a site with more of its history, so that this site does not count as errant.
@@ -182,7 +183,7 @@ fn a_diverged_group_keeps_its_longest_history() {
     let servers = head::Servers::from([(IAD, 11), (PDX, 12)].map(|(name, count)| (site(name), view(name, count))));
     for (state, expected) in [(SourceState::Following, IAD), (SourceState::Diverged, PDX)] {
         group.added_status.source.as_mut().unwrap().state = state;
-        assert_eq!(head::choose(&group, &servers, None), Some(&site(expected)));
+        assert_eq!(head::choose(&group, &servers, None, at(1)), Some(&site(expected)));
     }
 }
 
@@ -195,7 +196,7 @@ fn the_former_primarys_transactions_are_kept() {
     let servers = head::Servers::from([(site(PDX), view(PDX, 10))]);
     for (last, expected) in [(None, None), (Some(11), None), (Some(10), Some(&site(PDX)))] {
         own.gtid_executed = last.map(|count| format!("{OUTSIDE}:1-{count}"));
-        assert_eq!(head::choose(&group, &servers, Some(&own)), expected, "{last:?}");
+        assert_eq!(head::choose(&group, &servers, Some(&own), at(1)), expected, "{last:?}");
         let mut moved = group.clone();
         head::record(&group, &mut moved.status, &site(PDX), None, at(1));
         moved.added_status.source.as_mut().unwrap().writes_stopped = Some(own.clone());
@@ -307,10 +308,14 @@ fn the_heads_applier_waits_for_no_acknowledgement() {
 fn the_applier_passes_only_compared_files() {
     const SUCCESSOR: &str = "99999999-0000-4000-8000-000000000002";
     let mut group = standby();
-    group.added_status.source.as_mut().unwrap().compared_server_id = Some(1);
+    group.added_status.source.as_mut().unwrap().compared = Some(ComparedSource::new(
+        OUTSIDE.parse().unwrap(),
+        format!("{OUTSIDE}:1-5"),
+        false,
+    ));
     let successor = |kept: u32| {
         Ok(Box::new(source(|source| {
-            (source.server_uuid, source.server_id) = (SUCCESSOR.parse().unwrap(), 2);
+            source.server_uuid = SUCCESSOR.parse().unwrap();
             source.gtid_executed = format!("{OUTSIDE}:1-{kept},{SUCCESSOR}:1-3");
         })))
     };
@@ -325,7 +330,8 @@ fn the_applier_passes_only_compared_files() {
     for (case, applied, outside, expected, withheld) in [
         ("lossless", 8, successor(10), apply_before("relay.000008"), ""),
         ("lossy", 8, successor(9), apply_before("relay.000007"), &foreign),
-        ("lossy, applied", 10, successor(9), discard, &foreign),
+        ("lossy, applied", 10, successor(9), discard.clone(), &foreign),
+        ("source returns", 10, Ok(Box::new(source(|_| {}))), discard, &foreign),
         ("unknown", 8, unreachable(), apply_before("relay.000007"), &foreign),
         ("unknown, applied", 10, unreachable(), Vec::new(), &foreign),
     ] {
@@ -344,7 +350,7 @@ fn the_applier_passes_only_compared_files() {
             }),
             settings: Some(Vec::new()),
             has_no_data_changes: Some(false),
-            relay_log: Some(relay_log(&[(Some(1), 1), (None, 8), (Some(1), 8), (Some(2), 10)])),
+            relay_log: Some(relay_log(&[1, 8, 8, 10])),
             ..Evidence::default()
         };
         let desired = Desired {

@@ -7,10 +7,8 @@ use super::MysqlSession;
 use crate::rows::{self, ResultSets, RowParseError, column, rows};
 use crate::statement::{Statement, quoted};
 
-/// The most files that are listed for an applier with a limit. Each takes a round trip.
+/// The most files that are listed. Each takes a round trip.
 const MAX_FILES: usize = 16;
-/// A file begins with the replica's two events. The sender's `Rotate` or `Format_desc` follows.
-const HEADER_EVENTS: usize = 3;
 /// `ER_ERROR_WHEN_EXECUTING_COMMAND`: the file does not exist, or cannot be read.
 const NO_SUCH_FILE: u16 = 1220;
 
@@ -20,19 +18,19 @@ impl MysqlSession {
         let status = Statement::read_only(rows::CHANNELS_QUERY);
         let (mut log, first) = self.read(status, self.statement_timeout(), parse_status).await?;
         let Some(first) = first else { return Ok(log) };
-        let count = log.limit.map_or(usize::MAX, |_| MAX_FILES);
-        for number in (first..).take(count) {
+        for number in (first..).take(MAX_FILES) {
             let name = quoted(&log.name(number));
-            let header = Statement::read_only(format!("SHOW RELAYLOG EVENTS IN {name} LIMIT {HEADER_EVENTS}"));
+            let header = Statement::read_only(format!("SHOW RELAYLOG EVENTS IN {name} LIMIT 2"));
             let parse = |answer: &ResultSets| parse_header(number, answer);
             match self.read(header, self.statement_timeout(), parse).await {
                 Err(DatabaseError::Refused { code: NO_SUCH_FILE, .. }) => break,
                 file => log.files.push(file?),
             }
         }
+        log.is_cut_short = log.files.len() == MAX_FILES;
         // The applier's own file is damaged. Starting the applier reports that.
         if log.files.is_empty() {
-            log.files.push(RelayLogFile::new(first, None, String::new()));
+            log.files.push(RelayLogFile::new(first, String::new()));
         }
         Ok(log)
     }
@@ -64,12 +62,9 @@ fn parse_status(answer: &ResultSets) -> Result<(RelayLogFiles, Option<u64>), Row
 }
 
 fn parse_header(number: u64, answer: &ResultSets) -> Result<RelayLogFile, RowParseError> {
-    let (mut file, mut own) = (RelayLogFile::new(number, None, String::new()), None);
+    let mut file = RelayLogFile::new(number, String::new());
     for event in rows(answer, 0) {
-        let server: u32 = column(event, "Server_id")?;
-        if server != *own.get_or_insert(server) {
-            file.sender = Some(server);
-        } else if column::<String>(event, "Event_type")? == "Previous_gtids" {
+        if column::<String>(event, "Event_type")? == "Previous_gtids" {
             file.previous_gtids = column(event, "Info")?;
         }
     }

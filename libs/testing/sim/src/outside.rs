@@ -7,14 +7,12 @@ use bloodraven_types::SiteName;
 use bloodraven_types::latest::SourceObservation;
 
 use crate::mutant::Mutant;
-use crate::relay_files::server_id;
 use crate::world::WorldState;
 
 impl WorldState {
     /// What the topology manager reads from the source.
     pub(crate) fn describe_source(&self, seen: ServerObservation) -> SourceObservation {
         let mut source = SourceObservation::new(seen.server_uuid, "8.4.2".to_owned());
-        source.server_id = server_id(seen.server_uuid);
         source.read_only = seen.read_only || self.has_mutant(Mutant::SourceTakenForReadOnly);
         (source.super_read_only, source.is_replica) = (seen.super_read_only, !seen.channels.is_empty());
         let executed: GtidSet = seen.gtid_executed.parse().unwrap_or_default();

@@ -22,7 +22,7 @@ pub(crate) struct RelayFiles {
 impl Default for RelayFiles {
     fn default() -> Self {
         Self {
-            files: vec![(RelayLogFile::new(0, None, String::new()), 0)],
+            files: vec![(RelayLogFile::new(0, String::new()), 0)],
             written: 0,
             connected_to: None,
             limit: None,
@@ -38,7 +38,7 @@ impl RelayFiles {
 
     /// Begins a file for events from the connected server.
     pub(crate) fn rotate(&mut self, received: &GtidSet) {
-        let file = RelayLogFile::new(self.end(), self.connected_to.map(server_id), received.to_string());
+        let file = RelayLogFile::new(self.end(), received.to_string());
         self.files.push((file, self.written));
     }
 
@@ -67,10 +67,4 @@ impl RelayFiles {
         }
         log
     }
-}
-
-/// The `server_id` of a simulated server.
-pub(crate) fn server_id(server: ServerUuid) -> u32 {
-    let [.., a, b, c, d] = *server.as_uuid().as_bytes();
-    u32::from_be_bytes([a, b, c, d])
 }

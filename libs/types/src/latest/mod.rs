@@ -25,8 +25,8 @@ pub use events::{AddedEventReason, AnyEventReason};
 pub use relay_log::{RelayLogFile, RelayLogFiles};
 pub use sidecar::{SidecarReport, UnfencedShutdown};
 pub use source::{
-    Cutover, CutoverRequest, CutoverState, FOLLOWING_CONDITION, SourceObservation, SourceSpec, SourceState,
-    SourceStatus, SourceTls, WritesStopped,
+    ComparedSource, Cutover, CutoverRequest, CutoverState, FOLLOWING_CONDITION, SourceObservation, SourceSpec,
+    SourceState, SourceStatus, SourceTls, WritesStopped,
 };
 pub use spec::SpecAdditions;
 pub use status::{ARCHIVING_CONDITION, SpareAckers, StatusAdditions};

@@ -8,9 +8,10 @@ pub struct RelayLogFiles {
     pub base_name: String,
     /// The number of the file before which the applier stops, as set with `START REPLICA UNTIL`.
     pub limit: Option<u64>,
-    /// Consecutive files, from the one that the applier is in. Empty while the applier runs. If it has a limit, a long list
-    /// may be cut short.
+    /// Consecutive files, from the one that the applier is in. Empty while the applier runs.
     pub files: Vec<RelayLogFile>,
+    /// Whether more files may follow them.
+    pub is_cut_short: bool,
 }
 
 impl RelayLogFiles {
@@ -40,19 +41,13 @@ impl RelayLogFiles {
 pub struct RelayLogFile {
     /// The extension of its name.
     pub number: u64,
-    /// The `server_id` of the server that sent its events. `None` if it has none yet.
-    pub sender: Option<u32>,
     /// The transactions that were received before it.
     pub previous_gtids: String,
 }
 
 impl RelayLogFile {
     /// Creates a header.
-    pub const fn new(number: u64, sender: Option<u32>, previous_gtids: String) -> Self {
-        Self {
-            number,
-            sender,
-            previous_gtids,
-        }
+    pub const fn new(number: u64, previous_gtids: String) -> Self {
+        Self { number, previous_gtids }
     }
 }

@@ -166,9 +166,9 @@ pub struct SourceStatus {
     /// The source's transactions that the head has passed over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_gtid: Option<String>,
-    /// The `server_id` of the last server that was seen to have all of the head's transactions.
-    #[serde(default, rename = "comparedServerID", skip_serializing_if = "Option::is_none")]
-    pub compared_server_id: Option<u32>,
+    /// The last server at that address that had all of the head's transactions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compared: Option<ComparedSource>,
     /// The transactions that the head has received from another server than that one, and does not apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withheld_gtid: Option<String>,
@@ -199,11 +199,37 @@ impl SourceStatus {
             discarded_gtid: None,
             harmless_gtid: None,
             skipped_gtid: None,
-            compared_server_id: None,
+            compared: None,
             withheld_gtid: None,
             writes_stopped: None,
             cutover: None,
             cutover_dry_run: None,
+        }
+    }
+}
+
+/// A server whose transactions continue the history of a standby.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ComparedSource {
+    /// Its `server_uuid`.
+    #[serde(rename = "serverUUID")]
+    pub server_uuid: ServerUuid,
+    /// Its transactions when it was compared.
+    pub gtid_executed: String,
+    /// Whether it had a replication channel, so that its later transactions may be those of other servers.
+    #[serde(default)]
+    pub is_replica: bool,
+}
+
+impl ComparedSource {
+    /// Records a comparison.
+    pub const fn new(server_uuid: ServerUuid, gtid_executed: String, is_replica: bool) -> Self {
+        Self {
+            server_uuid,
+            gtid_executed,
+            is_replica,
         }
     }
 }
@@ -328,8 +354,6 @@ impl Cutover {
 pub struct SourceObservation {
     /// `@@server_uuid`.
     pub server_uuid: ServerUuid,
-    /// `@@server_id`.
-    pub server_id: u32,
     /// `VERSION()`.
     pub version: String,
     /// Whether `gtid_mode` is `ON`, and the server logs what it replicates.
@@ -361,7 +385,6 @@ impl SourceObservation {
     pub const fn new(server_uuid: ServerUuid, version: String) -> Self {
         Self {
             server_uuid,
-            server_id: 1,
             version,
             logs_gtids: true,
             read_only: false,

@@ -167,13 +167,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             );
         }
         if fitness::status_of(group, &head.name).is_some_and(|status| status.state == SiteState::Unreachable) {
-            return report(
-                SourceState::NoHead,
-                format!(
-                    "the head \"{}\" is unreachable, and no candidate is known to have all of the group's transactions",
-                    head.name
-                ),
-            );
+            return report(SourceState::NoHead, head::explain_absence(group, &head.name));
         }
         match replica::follow_source(&self.ctx, group, head).await {
             Ok(followed) => Ok(Some(followed)),
@@ -198,8 +192,8 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let servers = self.probe(&group).await;
         let is_first = standby::status(&group).is_none();
         let own = self.find_own_history(&mut group).await?;
-        let Some(site) =
-            head::choose(&group, &servers, own.as_ref()).filter(|site| is_first || !standby::is_head(&group, site))
+        let Some(site) = head::choose(&group, &servers, own.as_ref(), self.ctx.clock.now())
+            .filter(|site| is_first || !standby::is_head(&group, site))
         else {
             return Ok(group);
         };

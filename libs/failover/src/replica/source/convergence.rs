@@ -17,6 +17,7 @@ use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, REFUSED_MAX_BACKOFF, Read, STOPPED_MAX_BACKOFF};
 use crate::replica::result::ConvergenceResult;
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan, Step, Then};
+use crate::standby::received;
 use crate::view::{ServerView, points_to};
 
 /// Makes a replica replicate directly from the primary, without losing a transaction.
@@ -221,10 +222,8 @@ fn stop_reason(channel: &Channel, primary: &SiteSpec) -> Option<ConvergenceResul
 
 /// The relay log of a standby's former head does not count. Nothing in it was acknowledged, and it may hold a second history.
 fn has_idle_relay_log(group: &Group, server: &ServerView) -> bool {
-    let is_from_outside = |channel: &Channel| {
-        group.added_status.source.is_some() && !group.spec.sites.iter().any(|site| points_to(channel, site))
-    };
-    let is_stopped =
-        |channel: &Channel| !channel.sql_running && channel.sql_error.is_none() && !is_from_outside(channel);
-    !server.unapplied().is_empty() && server.channels.iter().any(is_stopped)
+    let is_stopped = |channel: &Channel| !channel.sql_running && channel.sql_error.is_none();
+    !server.unapplied().is_empty()
+        && server.channels.iter().any(is_stopped)
+        && received::outside_channel(group, server).is_none()
 }

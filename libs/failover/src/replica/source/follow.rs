@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::Timestamp;
-use bloodraven_types::latest::{RelayLogFiles, SourceSpec, SourceState};
+use bloodraven_types::latest::{ComparedSource, RelayLogFiles, SourceSpec, SourceState};
 use bloodraven_types::observation::Channel;
 
-use super::admission::{Admission, Trusted, admit};
+use super::admission::{Admission, admit};
 use crate::repair::evidence::is_relay_log_unreadable;
 use crate::replica::changes::Change;
 use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, Read};
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
 use crate::standby::record::Followed;
-use crate::standby::{self, Finding, SourceView};
-use crate::view::{ServerView, points_to};
+use crate::standby::{self, Finding, SourceView, received};
+use crate::view::ServerView;
 
 /// The longest backoff between connections. Each follows a login to the source, so most of them succeed.
 const CONNECT_MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl Plan for Follow {
         let Some((spec, source)) = spec.zip(followed.source.as_deref()) else {
             return hold(desired, evidence, log, followed);
         };
-        let admission = admit(log, head, trusted(desired, head, &followed));
+        let admission = admit(desired.group, log, head, compared(desired, &followed));
         if let Stage::Connect(error) = &self.0 {
             let actions = connect(head, spec, source, admission, evidence)?;
             return actions.done(match error {
@@ -76,7 +76,15 @@ impl Plan for Follow {
             own.is_some_and(|channel| channel.io_running && channel.source_uuid == Some(source.server_uuid));
         let is_unlimited = log.limit.is_none() && channel.is_some_and(|channel| channel.sql_running);
         if is_connected && head.is_applying() && !is_unlimited {
-            return release_applier(desired, evidence)?.done(followed);
+            // The threads of a server that cannot commit still run, and report no lag.
+            let stall = standby::head::find_stall(desired.group, desired.name());
+            let stalled = stall.map(|stall| {
+                report(
+                    SourceState::ReplicationFailed,
+                    format!("on the head, {}", stall.message),
+                )
+            });
+            return release_applier(desired, evidence)?.done(stalled.unwrap_or(followed));
         }
         if let Some(reason) = evidence.reason_to_skip(desired)? {
             return Actions::NONE.done(report(SourceState::ReplicationFailed, reason));
@@ -132,14 +140,8 @@ fn followed_before(desired: &Desired<'_>) -> Option<SourceState> {
     standby::status(desired.group).map(|status| status.state)
 }
 
-/// A former head was compared with its successor before it was pointed at that.
-fn trusted(desired: &Desired<'_>, head: &ServerView, followed: &Followed) -> Trusted {
-    let is_in_group = |channel: &Channel| desired.group.spec.sites.iter().any(|site| points_to(channel, site));
-    if followed.compared_server_id.is_some() || head.channels.iter().any(is_in_group) {
-        Trusted::All
-    } else {
-        Trusted::SentBy(standby::status(desired.group).and_then(|status| status.compared_server_id))
-    }
+fn compared<'a>(desired: &Desired<'a>, followed: &'a Followed) -> Option<&'a ComparedSource> {
+    followed.compared.as_ref().or(received::last_compared(desired.group))
 }
 
 /// Compares the head with the source. Returns the source's settings if the head may replicate from it.
@@ -168,6 +170,8 @@ fn compare<'a>(
         }
     };
     let mut errant = source.errant(group, head);
+    let foreign = errant.intersect(&received::uncompared(group, head, received::last_compared(group)));
+    errant = errant.subtract(&foreign);
     let proof = || Read::HasNoDataChanges {
         server: head.server_uuid,
         errant: errant.clone(),
@@ -179,7 +183,10 @@ fn compare<'a>(
     {
         followed.harmless = std::mem::take(&mut errant);
     }
-    let mut obstacle = standby::compare(group, head, source, &errant);
+    let mut obstacle = standby::compare(group, head, source, &errant).or_else(|| {
+        let message = "the head discards what it has received from another server";
+        (!foreign.is_empty()).then(|| Finding::new(SourceState::Connecting, message))
+    });
     // The source's binary logs lack whatever predates its GTIDs, and its account may see no tables.
     if obstacle.is_none() && head.executed.subtract(&followed.harmless).is_empty() {
         let is_empty = source.executed.is_empty() && !source.has_tables;
@@ -187,8 +194,10 @@ fn compare<'a>(
     }
     let spec = obstacle.is_none().then_some(spec);
     let has_other_source = |channel: &Channel| channel.io_running && channel.source_uuid != Some(source.server_uuid);
-    followed.compared_server_id =
-        (spec.is_some() && !head.channels.iter().any(has_other_source)).then_some(source.server_id);
+    if spec.is_some() && !head.channels.iter().any(has_other_source) {
+        let logged = source.logged.to_string();
+        followed.compared = Some(ComparedSource::new(source.server_uuid, logged, source.is_replica));
+    }
     followed.finding = obstacle.unwrap_or_else(|| {
         Finding::new(
             SourceState::Following,
@@ -221,7 +230,7 @@ fn hold(desired: &Desired<'_>, evidence: &Evidence, log: &RelayLogFiles, mut fol
     let Some(channel) = head.channels.first() else {
         return Actions::NONE.done(followed);
     };
-    let admission = admit(log, head, trusted(desired, head, &followed));
+    let admission = admit(desired.group, log, head, compared(desired, &followed));
     followed.withheld = (admission.as_ref())
         .and_then(|admission| admission.withheld.clone())
         .unwrap_or_default();
@@ -229,9 +238,8 @@ fn hold(desired: &Desired<'_>, evidence: &Evidence, log: &RelayLogFiles, mut fol
     let must_stop = channel.io_running && (!is_unread || channel.source_heard_milliseconds > Some(MAX_SILENCE_MS));
     let must_apply = !channel.sql_running && !followed.withheld.contains(&head.unapplied());
     // An applier that starts without a limit, as after a restart, would apply the other history.
-    let must_discard = followed.finding.state == SourceState::Diverged
-        && !followed.withheld.is_empty()
-        && (followed.source.as_ref()).is_some_and(|source| source.logged.contains(&followed.withheld));
+    let must_discard = !followed.withheld.is_empty()
+        && [SourceState::Diverged, SourceState::Connecting].contains(&followed.finding.state);
     if !must_stop && !must_apply && !must_discard {
         return release_applier(desired, evidence)?.done(followed);
     }

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::{INSERT, ORDERS, STEP_TIMEOUT, check_follows, count_orders, cut_over, follow, write_as_application};
 use crate::support::*;
+use crate::volume::Volume;
 
 const SITES: [&str; 3] = ["iad", "pdx", "ord"];
 
@@ -188,6 +189,39 @@ async fn two_histories_are_not_merged() -> TestResult {
     root.query_drop("SET GLOBAL read_only = OFF").await?;
     stack.seed(&["--discard"]).await?;
     check_follows(&source, &stack, &SITES).await?;
+    Ok(stack.down().await?)
+}
+
+/// A head whose volume is full does not count as following, and another candidate takes over.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_head_with_a_full_volume_is_replaced() -> TestResult {
+    let Some(volume) = Volume::mount(600)? else {
+        return Ok(());
+    };
+    let (source, stack) = follow(StackOptions::for_test("full-head")).await?;
+    stack.stop(Component::TopologyManager).await?;
+    volume.take_data_of(&stack, "iad").await?;
+    stack.start(Component::TopologyManager).await?;
+    check_follows(&source, &stack, &SITES).await?;
+    patch_spec(&stack, &json!({ "replication": { "maxCommitStallSeconds": 0 } })).await?;
+    let ledger = source.start_ledger(&stack).await?;
+    wait_for_write(&ledger).await?;
+    volume.leave_free(1)?;
+    source
+        .execute("CREATE TABLE app.large (b LONGBLOB); INSERT INTO app.large VALUES (REPEAT('x', 4 << 20))")
+        .await?;
+    let message = stack.wait_for_source(SourceState::ReplicationFailed).await?;
+    assert!(message.contains("the disk is full"), "{message}");
+    assert_eq!(stack.active_site().await?, "iad");
+
+    patch_spec(&stack, &json!({ "replication": { "maxCommitStallSeconds": null } })).await?;
+    check_follows(&source, &stack, &["pdx", "ord"]).await?;
+    source.execute("SET GLOBAL read_only = ON").await?;
+    patch_spec(&stack, &json!({ "durability": "Async" })).await?;
+    cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
+    let report = stack.verify_ledger_against(ledger, "pdx", &["ord"]).await?;
+    assert!(report.is_clean(), "{report}");
+    volume.leave_free(200)?;
     Ok(stack.down().await?)
 }
 

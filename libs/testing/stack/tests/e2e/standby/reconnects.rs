@@ -45,7 +45,7 @@ impl Failover {
         })
     }
 
-    /// Gives the successor what the source has now, and a row of its own.
+    /// Gives the successor what the source has now, and a row of its own. Both have the same `server_id`.
     async fn promote(&self) -> TestResult {
         let mut source = self.source.root().await?;
         let executed = executed(&mut source).await?;
@@ -59,7 +59,7 @@ impl Failover {
         };
         let statements = format!(
             "ALTER USER follower IDENTIFIED BY '{password}'; {ORDERS}; REPLACE INTO app.orders VALUES {rows}; {reset}; \
-             SET GLOBAL server_id = 4711, GLOBAL gtid_purged = '{executed}'"
+             SET GLOBAL gtid_purged = '{executed}'"
         );
         self.successor.execute(&statements).await?;
         let insert = format!("INSERT INTO app.orders VALUES ({SUCCESSOR_ROW})");
@@ -93,6 +93,17 @@ impl Failover {
         let lost = format!("{INSERT}; FLUSH BINARY LOGS; {INSERT}");
         self.source.execute(&lost).await?;
         self.move_address().await
+    }
+
+    /// The successor is then lost too, before the topology manager returns.
+    async fn withhold(&self) -> TestResult {
+        self.lose_transactions().await?;
+        self.successor.lab.kill(&self.successor.process()).await?;
+        self.stack.start(Component::TopologyManager).await?;
+        let is_reported =
+            |group: &Group| (group.added_status.source.as_ref()).is_some_and(|it| it.withheld_gtid.is_some());
+        self.stack.wait_until("withheldGtid", STEP_TIMEOUT, is_reported).await?;
+        self.check_not_merged().await
     }
 }
 
@@ -155,16 +166,71 @@ async fn a_lossy_successor_is_not_applied() -> TestResult {
     Ok(failover.stack.down().await?)
 }
 
+/// A former head discards what it has from another server and rejoins, and the group follows its source when that returns.
+#[tokio::test(flavor = "multi_thread")]
+async fn another_servers_transactions_do_not_cost_a_seed() -> TestResult {
+    let failover = Failover::up("detour").await?;
+    let (source, stack) = (&failover.source, &failover.stack);
+    failover.withhold().await?;
+    let run = run_failover(stack, "pdx").await?;
+    stack
+        .wait_until(&run.message, STEP_TIMEOUT, |group| {
+            bloodraven_stack::is_followed(group, "pdx")
+        })
+        .await?;
+    failover.target.send(source.address()?)?;
+    check_follows(source, stack, &SITES).await?;
+
+    stack.stop(Component::TopologyManager).await?;
+    failover.successor.lab.start(&failover.successor.process()).await?;
+    failover.move_address().await?;
+    failover.target.send(source.address()?)?;
+    stack.start(Component::TopologyManager).await?;
+    check_follows(source, stack, &SITES).await?;
+    failover.check_not_merged().await?;
+    Ok(failover.stack.down().await?)
+}
+
+/// A forced cutover keeps what a lagging head has received from its source and from a compared successor.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_cutover_keeps_what_was_compared() -> TestResult {
+    let failover = Failover::up("lagging").await?;
+    let (stack, successor) = (&failover.stack, &failover.successor);
+    let mut head = stack.lab().mysql(&stack.active_site().await?).await?;
+    head.query_drop("LOCK TABLES app.orders READ").await?;
+    failover
+        .source
+        .execute(&format!("{INSERT}; FLUSH BINARY LOGS; {INSERT}"))
+        .await?;
+    failover.promote().await?;
+    failover.move_address().await?;
+    let is_compared = |group: &Group| {
+        let compared = group
+            .added_status
+            .source
+            .as_ref()
+            .and_then(|source| source.compared.as_ref());
+        compared.is_some_and(|compared| compared.server_uuid.to_string() == successor.lab.sites()[0].server_uuid)
+    };
+    stack.wait_until("the comparison", STEP_TIMEOUT, is_compared).await?;
+    let expected = count_orders(&mut successor.root().await?).await?;
+    successor.lab.kill(&successor.process()).await?;
+    stack.wait_for_source(SourceState::Unreachable).await?;
+    head.query_drop("UNLOCK TABLES").await?;
+    cut_over(stack, &["--wait", "--accept-loss"], 0, "has every transaction").await?;
+    assert_eq!(
+        count_orders(&mut stack.lab().mysql(&stack.active_site().await?).await?).await?,
+        expected
+    );
+    Ok(failover.stack.down().await?)
+}
+
 /// A successor that is lost before anyone has compared it contributes nothing to a forced cutover, which reports that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_cutover_leaves_out_an_unknown_successor() -> TestResult {
     let failover = Failover::up("unknown").await?;
-    let (stack, successor) = (&failover.stack, &failover.successor);
-    failover.lose_transactions().await?;
-    successor.lab.kill(&successor.process()).await?;
-    stack.start(Component::TopologyManager).await?;
-    let is_reported = |group: &Group| (group.added_status.source.as_ref()).is_some_and(|it| it.withheld_gtid.is_some());
-    stack.wait_until("withheldGtid", STEP_TIMEOUT, is_reported).await?;
+    let stack = &failover.stack;
+    failover.withhold().await?;
     cut_over(stack, &["--wait", "--accept-loss"], 0, "the group lacks 1 transaction").await?;
     failover.check_not_merged().await?;
     write_as_application(stack).await?;
