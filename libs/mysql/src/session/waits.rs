@@ -23,16 +23,17 @@ const WAITING_COMMIT: &str = "SELECT id AS id, state LIKE '%semi-sync ACK%' AS a
 const LARGEST_COMMIT: &str = "SELECT COALESCE(MAX(t.trx_rows_modified), 0) AS changed FROM information_schema.innodb_trx t \
      JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.state = 'waiting for handler commit'";
 
+/// `ER_RECORD_FILE_FULL`. `information_schema.processlist` is a temporary table on disk, so a full volume can make it unreadable.
+const TABLE_FULL: u16 = 1114;
+
 impl MysqlSession {
     pub(super) async fn read_commit_activity(&self) -> Result<CommitActivity, DatabaseError> {
-        let text = format!(
-            "{WAITING_COMMIT}; SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_owned AS gtid_owned; {}",
-            semi_sync::STATE_QUERY
-        );
-        let statement = Statement::read_only(text).with_display_text("SELECT the commits that wait");
-        let mut activity = self
-            .read(statement, self.statement_timeout(), parse_commit_activity)
-            .await?;
+        let mut activity = match self.read_commits(WAITING_COMMIT, parse_waiting_commit).await {
+            Err(DatabaseError::Refused { code: TABLE_FULL, .. }) => {
+                return self.read_commits("SHOW PROCESSLIST", find_storage_wait).await;
+            }
+            activity => activity?,
+        };
         // Reading `innodb_trx` takes InnoDB's lock system latch, so skip the query on a healthy server.
         if activity
             .waiting
@@ -41,22 +42,53 @@ impl MysqlSession {
         {
             let changed = |answer: &ResultSets| column(only_row(answer, 0)?, "changed");
             let statement = Statement::read_only(LARGEST_COMMIT);
-            activity.largest_transaction_rows = self.read(statement, self.statement_timeout(), changed).await?;
+            activity.largest_transaction_rows = match self.read(statement, self.statement_timeout(), changed).await {
+                Err(DatabaseError::Refused { code: TABLE_FULL, .. }) => 0,
+                rows => rows?,
+            };
         }
         Ok(activity)
     }
+
+    async fn read_commits(&self, sessions: &str, find_waiting: FindWaiting) -> Result<CommitActivity, DatabaseError> {
+        let text = format!(
+            "{sessions}; SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_owned AS gtid_owned; {}",
+            semi_sync::STATE_QUERY
+        );
+        let statement = Statement::read_only(text).with_display_text("SELECT the commits that wait");
+        let parse = |answer: &ResultSets| parse_commit_activity(answer, find_waiting);
+        self.read(statement, self.statement_timeout(), parse).await
+    }
 }
 
-fn parse_commit_activity(answer: &ResultSets) -> Result<CommitActivity, RowParseError> {
-    let mut activity = CommitActivity::default();
-    if let Some(row) = rows(answer, 0).first() {
-        let cause = match (column(row, "acknowledgement")?, column(row, "global_lock")?) {
-            (true, _) => CommitWait::Acknowledgement,
-            (false, true) => CommitWait::GlobalLock,
-            (false, false) => CommitWait::Storage,
-        };
-        activity.waiting = Some(WaitingCommit::new(column(row, "id")?, cause));
+type FindWaiting = fn(&ResultSets) -> Result<Option<WaitingCommit>, RowParseError>;
+
+fn parse_waiting_commit(answer: &ResultSets) -> Result<Option<WaitingCommit>, RowParseError> {
+    let Some(row) = rows(answer, 0).first() else {
+        return Ok(None);
+    };
+    let cause = match (column(row, "acknowledgement")?, column(row, "global_lock")?) {
+        (true, _) => CommitWait::Acknowledgement,
+        (false, true) => CommitWait::GlobalLock,
+        (false, false) => CommitWait::Storage,
+    };
+    Ok(Some(WaitingCommit::new(column(row, "id")?, cause)))
+}
+
+/// Searches the rows of `SHOW PROCESSLIST`, which needs no temporary table.
+fn find_storage_wait(answer: &ResultSets) -> Result<Option<WaitingCommit>, RowParseError> {
+    for row in rows(answer, 0) {
+        let state = column::<Option<String>>(row, "State")?.unwrap_or_default();
+        if ["waiting for handler commit", "Waiting for disk space"].contains(&state.as_str()) {
+            return Ok(Some(WaitingCommit::new(column(row, "Id")?, CommitWait::Storage)));
+        }
     }
+    Ok(None)
+}
+
+fn parse_commit_activity(answer: &ResultSets, find_waiting: FindWaiting) -> Result<CommitActivity, RowParseError> {
+    let mut activity = CommitActivity::default();
+    activity.waiting = find_waiting(answer)?;
     activity.gtid_executed = column(only_row(answer, 1)?, "gtid_executed")?;
     activity.in_progress =
         strip_owner_ids(&column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default());
