@@ -3124,6 +3124,13 @@ spec:
                   address:
                     description: The source's host and port.
                     type: string
+                  awaitedGtid:
+                    description: Transactions of the source that the head is still applying, while it follows.
+                    type: string
+                  awaitedSince:
+                    description: When the source was seen to have them.
+                    format: date-time
+                    type: string
                   compared:
                     description: The last server at that address that had all of the head's transactions.
                     properties:

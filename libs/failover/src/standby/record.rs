@@ -96,6 +96,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
         return;
     };
     record_skipped(status, head, source);
+    record_lag(status, head, source, now);
     status.server_uuid = Some(source.server_uuid);
     status.gtid_executed = Some(source.executed.to_string());
     status.last_seen = Some(now.whole_seconds());
@@ -120,6 +121,23 @@ pub fn record_takeover(group: &mut Group, source: &SourceView) -> bool {
         .and_then(|status| status.writes_stopped.as_mut());
     stopped
         .is_some_and(|stopped| !source.read_only && !is_own_site && !std::mem::replace(&mut stopped.superseded, true))
+}
+
+/// Raises the lag to the time for which the head has lacked a transaction. The server's own figure compares the applier with
+/// the receiver, so it is 0 while the receiver is slow or stuck.
+fn record_lag(status: &mut SourceStatus, head: &ServerView, source: &SourceView, now: Timestamp) {
+    let (awaited, since) = (status.awaited_gtid.take(), status.awaited_since.take());
+    if status.state != SourceState::Following {
+        return;
+    }
+    let missing = source.executed.subtract(&head.executed);
+    let awaited = awaited.and_then(|set| Some(set.parse::<GtidSet>().ok()?.intersect(&missing)));
+    let earlier = awaited.filter(|set| !set.is_empty()).zip(since);
+    let (awaited, since) = earlier.unwrap_or((missing, now.whole_seconds()));
+    if !awaited.is_empty() {
+        status.seconds_behind_source = status.seconds_behind_source.max(Some(now.since(since).as_secs()));
+        (status.awaited_gtid, status.awaited_since) = (Some(awaited.to_string()), Some(since));
+    }
 }
 
 /// Reports a head that has applied later transactions than some which the source had at the previous observation. A server
@@ -203,6 +221,7 @@ pub fn is_same_apart_from_progress(before: &Group, now: &Group) -> bool {
     let steady = |group: &Group| {
         let mut status = group.added_status.source.clone()?;
         (status.gtid_executed, status.last_seen, status.missing_transactions) = (None, None, None);
+        (status.awaited_gtid, status.awaited_since) = (None, None);
         status
             .compared
             .iter_mut()

@@ -232,6 +232,25 @@ fn skipped_transactions_are_reported() {
     assert_eq!(observe("1-13", 13), SourceState::Following);
 }
 
+/// A head whose receiver is stuck reports no lag of its own, and lags for as long as it lacks a transaction.
+#[test]
+fn the_lag_includes_the_receivers() {
+    let mut group = standby();
+    let mut observe = |applied: u32, time| {
+        let mut head = servers::replica(IAD);
+        (head.gtid_executed, head.channels[0].seconds_behind_source) = (format!("{OUTSIDE}:1-{applied}"), Some(0));
+        let mut followed = record::Followed::from(Finding::new(SourceState::Following, ""));
+        (followed.head, followed.source) = (Some(Box::new(head.try_into().unwrap())), Some(Box::new(source(|_| {}))));
+        record::observe(&mut group, &site(IAD), &followed, time);
+        standby::status(&group).unwrap().seconds_behind_source
+    };
+    let later = at(0).after(std::time::Duration::from_secs(40));
+    assert_eq!(
+        [observe(5, at(0)), observe(6, later), observe(10, later)],
+        [0, 40, 0].map(Some)
+    );
+}
+
 /// A run that was admitted before the group became a standby takes no claim, even if its probes have passed.
 #[test]
 fn a_waiting_run_ends_when_the_group_becomes_a_standby() {

@@ -157,6 +157,12 @@ pub struct SourceStatus {
     /// The head's lag, while it follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds_behind_source: Option<u64>,
+    /// Transactions of the source that the head is still applying, while it follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_gtid: Option<String>,
+    /// When the source was seen to have them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_since: Option<Timestamp>,
     /// The head's transactions that their own server has lost. They count as errant even once it has used their GTIDs again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discarded_gtid: Option<String>,
@@ -196,6 +202,8 @@ impl SourceStatus {
             last_seen: None,
             missing_transactions: None,
             seconds_behind_source: None,
+            awaited_gtid: None,
+            awaited_since: None,
             discarded_gtid: None,
             harmless_gtid: None,
             skipped_gtid: None,
