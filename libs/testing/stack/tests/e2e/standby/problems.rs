@@ -210,6 +210,10 @@ async fn a_head_with_a_full_volume_is_replaced() -> TestResult {
     source
         .execute("CREATE TABLE app.large (b LONGBLOB); INSERT INTO app.large VALUES (REPEAT('x', 4 << 20))")
         .await?;
+    let is_full = async || Ok((volume.free_mebibytes()? == 0).then_some(()));
+    eventually("a full volume", STEP_TIMEOUT, is_full).await?;
+    // New sessions get no space for temporary tables.
+    stack.restart(Component::TopologyManager).await?;
     let message = stack.wait_for_source(SourceState::ReplicationFailed).await?;
     assert!(message.contains("the disk is full"), "{message}");
     assert_eq!(stack.active_site().await?, "iad");
