@@ -35,6 +35,20 @@ impl MysqlSession {
         Ok(log)
     }
 
+    /// A restart removes the applier's limit, so it must also discard the relay log.
+    pub(super) async fn require_relay_log_recovery(&self) -> Result<(), DatabaseError> {
+        let statement = Statement::read_only("SELECT @@GLOBAL.relay_log_recovery AS is_on");
+        let parse = |answer: &ResultSets| column::<bool>(rows::only_row(answer, 0)?, "is_on");
+        if self.read(statement, self.statement_timeout(), parse).await? {
+            return Ok(());
+        }
+        Err(DatabaseError::Unsupported {
+            site: self.connector.address.site.clone(),
+            detail: "the head has relay_log_recovery=OFF, so a restart could merge two histories; set it to ON, and restart the server"
+                .to_owned(),
+        })
+    }
+
     pub(super) async fn start_applier_before(&self, file: &str) -> Result<(), DatabaseError> {
         let text = format!(
             "START REPLICA SQL_THREAD UNTIL RELAY_LOG_FILE={}, RELAY_LOG_POS={}",

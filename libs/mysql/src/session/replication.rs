@@ -87,6 +87,7 @@ impl MysqlSession {
     /// See [`RoleStatements::follow_source`](bloodraven_ports::RoleStatements::follow_source).
     pub(super) async fn start_following(&self, source: &SourceSpec, expendable: &GtidSet) -> Result<(), DatabaseError> {
         self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
+        self.require_relay_log_recovery().await?;
         let connector = self.connector.for_source(source, SecretAge::Any).await;
         let connector = connector.map_err(|error| DatabaseError::Unsupported {
             site: self.connector.address.site.clone(),

@@ -265,3 +265,24 @@ async fn rotations_and_a_lossless_failover_are_followed() -> TestResult {
     check_follows(&failover.successor, stack, &SITES).await?;
     Ok(failover.stack.down().await?)
 }
+
+/// A head that would apply its relay log after a restart is not connected to the source until that is corrected.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_head_needs_relay_log_recovery() -> TestResult {
+    let (source, stack) = follow(StackOptions::for_test("recovery")).await?;
+    let restart_with = async |value: &str| -> TestResult {
+        stack.stop(Component::TopologyManager).await?;
+        let statement = format!("SET PERSIST_ONLY relay_log_recovery = {value}");
+        as_root(&stack, "iad", &[&statement]).await?;
+        stack.lab().stop(&mysqld("iad")).await?;
+        stack.lab().start(&mysqld("iad")).await?;
+        Ok(stack.start(Component::TopologyManager).await?)
+    };
+    restart_with("OFF").await?;
+    let message = stack.wait_for_source(SourceState::ReplicationFailed).await?;
+    assert!(message.contains("relay_log_recovery=OFF"), "{message}");
+    assert_eq!(channel(&stack, "Replica_IO_Running").await?, "No");
+    restart_with("ON").await?;
+    check_follows(&source, &stack, &SITES).await?;
+    Ok(stack.down().await?)
+}
