@@ -36,6 +36,29 @@ step() {
     printf '<== %s: %d s\n' "$name" "$((SECONDS - start))"
 }
 
+# Prints the release from which upgrades are tested: the newest tag or else 0.4.0, which has none.
+last_release() {
+    # HEAD itself has a tag while it is being released.
+    git describe --tags --abbrev=0 --match 'v*' HEAD^ 2>/dev/null || echo d150b82e
+}
+
+has_last_release() {
+    git cat-file -e "$(last_release)^{commit}" 2>/dev/null
+}
+
+# Checks the last release out into the temporary directory $earlier, and builds its image as bloodraven:earlier.
+build_last_release() {
+    local release
+    release=$(last_release)
+    echo "release $release"
+    earlier=$(mktemp --directory)
+    trap 'rm -rf "$earlier"' EXIT
+    git clone --quiet --no-checkout . "$earlier"
+    git -C "$earlier" checkout --quiet "$release"
+    env --chdir="$earlier" CARGO_BUILD_BUILD_DIR="$earlier/target/build" \
+        cargo xtask images --profile dev --tag bloodraven:earlier
+}
+
 # Installs missing packages if running as root.
 system_packages() {
     local missing=() package

@@ -20,7 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The number of commits selects the tenth of the long tests to run.
+          # The upgrade starts from an earlier commit, and the age of .ci/turn is counted in commits.
           fetch-depth: 0
           persist-credentials: false
       - name: Free disk space for the build and the images
@@ -53,7 +53,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
+        part: [1, 2, 3, 4, 5]
     steps:
       - uses: actions/checkout@v5
         with:

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_tasks::cli::{Chaos, Driver};
-use bloodraven_tasks::{Workspace, commit_number, part_of};
+use bloodraven_tasks::{Workspace, part_of};
 use tokio::sync::RwLock;
 
 use crate::environment::{ComposeGroup, Project, ProjectOptions, with_project};
@@ -165,9 +165,10 @@ fn select_scenarios(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Ve
         }
         return Ok(scenarios);
     }
-    // CI runs the suite for every second commit.
-    let of_commit = || commit_number(workspace.root()).unwrap_or_default() / 2 % Chaos::PARTS + 1;
-    let part = options.part.unwrap_or_else(of_commit);
+    let part = match options.part {
+        Some(part) => part,
+        None => Chaos::part_of_turn(workspace.turn()?),
+    };
     scenarios.retain(|scenario| options.all || !scenario.is_long() && part_of(&scenario.name, Chaos::PARTS) == part);
     Ok(scenarios)
 }

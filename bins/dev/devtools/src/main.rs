@@ -56,7 +56,6 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         | Task::Images(_)
         | Task::Package(_)
         | Task::Release(_)
-        | Task::Part
         | Task::Test(_) => bail!("run this subcommand through `cargo xtask`"),
     }
 }

@@ -34,7 +34,6 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         | Task::Cluster(_)
         | Task::Compose(_)
         | Task::Chaos(_)
-        | Task::Part
         | Task::Situations { .. } => bail!("the generator does not handle this command; run it with `cargo xtask`"),
     }
 }

@@ -18,9 +18,9 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use bloodraven_server_binaries::Part;
+use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::{Bench, BenchKind};
 use bloodraven_tasks::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Task};
-use bloodraven_tasks::{LongTests, Workspace};
 
 use prepare::{Build, DEVTOOLS, Prerequisites};
 
@@ -46,10 +46,6 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Task::Images(options) => images::run(workspace, options),
         Task::Package(options) => package::run(workspace, options),
         Task::Release(options) => release::run(workspace, options),
-        Task::Part => {
-            println!("{}", LongTests::of_commit(workspace));
-            Ok(())
-        }
         Task::Compose(_) => helper::build_and_exec(workspace, Build::Devtools),
         Task::Chaos(Chaos {
             experiment: Some(Experiment::Soak(options)),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use bloodraven_server_binaries::Part;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::LongTests;
 use crate::nodes::{NodeAction, NodeChaos, NodeFaults};
 
 /// Development tasks for Bloodraven: checks, code generation, the lab, tests and the demo.
@@ -66,9 +67,6 @@ pub enum Task {
     /// Inject the faults in `chaos/scenarios` into a group in containers, and verify the writes acknowledged to
     /// clients. Requires root, except for `soak`.
     Chaos(Chaos),
-    /// Print which tenth of the long tests `.ci/run` selects for this commit, such as `3/10`.
-    #[command(hide = true)]
-    Part,
     /// Print the table of results that tests on real servers wrote to a directory. Called by `test`.
     #[command(hide = true)]
     Situations {
@@ -222,9 +220,15 @@ pub struct Test {
     /// main job, or all that match the filter.
     #[arg(long)]
     pub all: bool,
-    /// Add this tenth of the tests on real servers, simulation runs and mutants.
-    #[arg(long, value_name = "1..10", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=10))]
+    /// Add this fifth of the tests on real servers, simulation runs and mutants.
+    #[arg(long, value_name = "1..5", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=LongTests::PARTS))]
     pub part: Option<u64>,
+    /// On real servers, run the edited tests and those that cover the changed directories, for about 15 minutes at most.
+    #[arg(long, conflicts_with_all = ["filter", "all", "part"])]
+    pub changed: bool,
+    /// With `--changed`: the commit to compare the working tree with. Default: the last one that advanced `.ci/turn`.
+    #[arg(long, value_name = "COMMIT", requires = "changed")]
+    pub since: Option<String>,
     /// Run the full-stack tests on a release build of the components.
     #[arg(long, conflicts_with = "json")]
     pub release: bool,
@@ -393,7 +397,7 @@ pub struct Chaos {
     /// Run only the scenarios whose name contains this string. Can be repeated.
     #[arg(long, value_name = "NAME")]
     pub only: Vec<String>,
-    /// Run every scenario, which takes more than an hour. By default a twentieth runs, rotating every second commit.
+    /// Run every scenario, which takes more than an hour. By default a twentieth runs, which `.ci/turn` selects.
     #[arg(long)]
     pub all: bool,
     /// Run this twentieth of the scenarios.
@@ -423,6 +427,12 @@ pub struct Chaos {
 impl Chaos {
     /// The number of parts that the scenarios are split into, chosen so that each takes less than eight minutes.
     pub const PARTS: u64 = 20;
+
+    /// The part that runs in this turn of CI.
+    #[must_use]
+    pub const fn part_of_turn(turn: u64) -> u64 {
+        turn % Self::PARTS + 1
+    }
 }
 
 /// The backend that runs scenarios.

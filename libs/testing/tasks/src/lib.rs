@@ -14,6 +14,8 @@ pub mod cli;
 pub mod heartbeat;
 mod long;
 pub mod nodes;
+#[cfg(test)]
+mod rotation_tests;
 mod workspace;
 
 use std::process::ExitCode;
@@ -21,7 +23,7 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 pub use binaries::DEMO_BINARIES;
-pub use long::{LongTests, commit_number, part_of};
+pub use long::{LongTests, part_of};
 pub use workspace::{Workspace, remove_package_env};
 
 /// The environment variable for the directory where tests on real servers write their results.

@@ -48,6 +48,15 @@ impl Workspace {
         beside.unwrap_or_else(|| self.path("target/debug"))
     }
 
+    /// The counter by which CI rotates its tests.
+    ///
+    /// # Errors
+    /// Fails if `.ci/turn` cannot be read or is not a number.
+    pub fn turn(&self) -> anyhow::Result<u64> {
+        let text = std::fs::read_to_string(self.path(".ci/turn")).context("reading .ci/turn")?;
+        text.trim().parse().context("parsing .ci/turn")
+    }
+
     /// The root of the checkout.
     #[must_use]
     pub fn root(&self) -> &Path {

@@ -15,6 +15,8 @@ pub(crate) struct Selection<'a> {
     /// A substring of the tests' names.
     pub(crate) filter: Option<&'a str>,
     pub(crate) long: LongTests,
+    /// With `--changed`, the changed files, relative to the checkout.
+    pub(crate) changed: Option<&'a [String]>,
     /// The directory of the components to test.
     pub(crate) programs: &'a Path,
 }

@@ -9,6 +9,7 @@
 //! of tests that use a ledger (`one_writer`) are printed as a table.
 
 mod cargo_test;
+mod changed;
 mod junit;
 mod level;
 mod nextest;
@@ -79,6 +80,10 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
     } else {
         options.part.map_or(LongTests::None, LongTests::Part)
     };
+    let changed = options
+        .changed
+        .then(|| changed::files(workspace, options.since.as_deref()));
+    let changed = changed.transpose()?;
     let programs = if on_servers {
         clear_situations(workspace)?;
         prepare_programs(workspace, options.release)?
@@ -92,6 +97,7 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
     let selection = Selection {
         filter: options.filter.as_deref(),
         long,
+        changed: changed.as_deref(),
         programs: &programs,
     };
     let mut counts = Vec::new();

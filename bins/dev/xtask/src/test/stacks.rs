@@ -1,12 +1,15 @@
 //! Selects the tests on real servers.
 
-use std::process::Stdio;
+use std::path::Path;
+use std::process::{Command, Stdio};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{LongTests, Workspace};
+use cargo_metadata::Message;
 
+use super::changed;
 use super::level::{Selection, needs_servers, test_targets};
 
 /// The tests that always run: one for each job that the README names.
@@ -27,6 +30,52 @@ const QUICK: [&str; 14] = [
     "failovers::browser_follows_failovers",
 ];
 
+/// The modules whose tests also always run. They are in this level for a tool such as Helm, or for their target's other
+/// tests. They start no server, or at most an API server, so they take only seconds.
+const CHEAP: [&str; 8] = [
+    "bins/dev/devtools/tests/e2e_compose",
+    "bins/dev/devtools/tests/e2e_references",
+    "bins/dev/devtools/tests/kube",
+    "bins/dev/xtask/tests/e2e_package",
+    "bins/dev/xtask/tests/e2e_release",
+    "libs/cache/tests/real/dragonfly",
+    "libs/cache/tests/real/transcript",
+    "libs/testing/lab/tests/faults",
+];
+
+/// A test of this level.
+#[derive(Debug)]
+pub(super) struct LabTest {
+    /// The name within its target, such as `backup::tables::a_table_is_restored`.
+    pub(super) name: String,
+    /// The module of its target, followed by the name, such as `libs/testing/stack/tests/e2e/backup/tables/a_table_is_restored`.
+    path: String,
+}
+
+impl LabTest {
+    pub(super) fn new(target_file: &str, name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            path: format!("{}/{}", module_of(target_file), name.replace("::", "/")),
+        }
+    }
+
+    /// Whether the test is in this module or directory, or below it.
+    pub(super) fn is_in(&self, module: &str) -> bool {
+        Path::new(&self.path).starts_with(module)
+    }
+
+    pub(super) fn is_cheap(&self) -> bool {
+        CHEAP.iter().any(|module| self.is_in(module))
+    }
+}
+
+/// The path of a source file's module: the file without its extension, or the directory of a `mod.rs` or `main.rs`.
+pub(super) fn module_of(file: &str) -> &str {
+    let endings = ["/mod.rs", "/main.rs", ".rs"];
+    endings.iter().find_map(|end| file.strip_suffix(end)).unwrap_or(file)
+}
+
 /// The exact names of the level's tests to run, or `None` if only the filter restricts them.
 pub(super) fn select(
     workspace: &Workspace,
@@ -36,59 +85,119 @@ pub(super) fn select(
     if level != Level::Lab || selection.filter.is_some() || selection.long == LongTests::All {
         return Ok(None);
     }
-    let _heartbeat = Heartbeat::begin("building tests");
-    let mut command = workspace.cargo(["test", "--workspace"]);
-    for target in test_targets(workspace, needs_servers)? {
-        command.args(["--test", &target]);
-    }
-    command.args(["--", "--list"]);
-    let listed = command.stderr(Stdio::inherit()).output().context("listing tests")?;
-    if !listed.status.success() {
-        bail!("listing the tests on real servers failed with {}", listed.status);
-    }
-    let listed = String::from_utf8_lossy(&listed.stdout);
-    let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
-    select_from(&names, selection.long).map(Some)
+    let tests = list(workspace)?;
+    check_lists(&tests)?;
+    let selected = match selection.changed {
+        Some(files) => {
+            let (selected, omitted) = changed::select(&tests, files);
+            for (module, count) in omitted {
+                println!("omitted for lack of time: {count} of the tests in {module}");
+            }
+            selected
+        }
+        None => select_part(&tests, selection.long),
+    };
+    Ok(Some(selected.iter().map(|test| test.name.clone()).collect()))
 }
 
-fn select_from(names: &[&str], long: LongTests) -> anyhow::Result<Vec<String>> {
-    if let Some(missing) = QUICK.iter().find(|quick| !names.contains(quick)) {
+/// Builds the level's targets and lists their tests.
+fn list(workspace: &Workspace) -> anyhow::Result<Vec<LabTest>> {
+    let _heartbeat = Heartbeat::begin("building tests");
+    let mut build = workspace.cargo([
+        "test",
+        "--workspace",
+        "--no-run",
+        "--message-format=json-render-diagnostics",
+    ]);
+    for target in test_targets(workspace, needs_servers)? {
+        build.args(["--test", &target]);
+    }
+    let messages = stdout_of(&mut build).context("building the tests on real servers")?;
+    let mut tests = Vec::new();
+    for message in Message::parse_stream(messages.as_bytes()) {
+        if let Message::CompilerArtifact(artifact) = message.context("reading Cargo's messages")?
+            && artifact.target.is_test()
+            && let Some(executable) = artifact.executable
+        {
+            let file = artifact.target.src_path.strip_prefix(workspace.root());
+            let file = file.with_context(|| format!("{} is outside the checkout", artifact.target.src_path))?;
+            let listed = stdout_of(Command::new(executable).arg("--list"));
+            let listed = listed.with_context(|| format!("listing the tests of {file}"))?;
+            let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
+            tests.extend(names.map(|name| LabTest::new(file.as_str(), name)));
+        }
+    }
+    // Cargo reports the targets in the order in which they finish.
+    tests.sort_by(|left, right| left.path.cmp(&right.path));
+    Ok(tests)
+}
+
+/// Runs a command that must succeed, and returns its output.
+pub(super) fn stdout_of(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.stderr(Stdio::inherit()).output()?;
+    ensure!(output.status.success(), "the command failed with {}", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Fails if a test that should always run was renamed or moved.
+fn check_lists(tests: &[LabTest]) -> anyhow::Result<()> {
+    if let Some(missing) = QUICK.iter().find(|name| !tests.iter().any(|test| test.name == **name)) {
         bail!("there is no test {missing}; update QUICK in {}", file!());
     }
-    let selected = names.iter().filter(|name| QUICK.contains(name) || long.has(name));
-    Ok(selected.map(ToString::to_string).collect())
+    if let Some(empty) = CHEAP.iter().find(|module| !tests.iter().any(|test| test.is_in(module))) {
+        bail!("there is no test in {empty}; update CHEAP in {}", file!());
+    }
+    Ok(())
+}
+
+fn select_part(tests: &[LabTest], long: LongTests) -> Vec<&LabTest> {
+    let is_selected = |test: &&LabTest| QUICK.contains(&test.name.as_str()) || test.is_cheap() || long.has(&test.name);
+    tests.iter().filter(is_selected).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parts_that_run(test: &str, long_tests: &[&str]) -> Vec<u64> {
+    fn stack_test(name: &str) -> LabTest {
+        LabTest::new("libs/testing/stack/tests/e2e/main.rs", name)
+    }
+
+    fn parts_that_run(name: &str, tests: &[LabTest]) -> Vec<u64> {
         let runs = |part: &u64| {
-            let names = select_from(&[&QUICK, long_tests].concat(), LongTests::Part(*part));
-            names.unwrap().iter().any(|name| name == test)
+            let selected = select_part(tests, LongTests::Part(*part));
+            selected.iter().any(|test| test.name == name)
         };
-        (1..=10).filter(runs).collect()
+        (1..=LongTests::PARTS).filter(runs).collect()
     }
 
     /// A quick test is in every part, and a long test in one, whichever other tests exist.
     #[test]
     fn a_new_test_moves_no_other() {
-        assert_eq!(parts_that_run(QUICK[0], &[]).len(), 10);
-        let before = parts_that_run("lease::old", &["lease::old"]);
+        assert_eq!(parts_that_run(QUICK[0], &[stack_test(QUICK[0])]).len(), 5);
+        let before = parts_that_run("lease::old", &[stack_test("lease::old")]);
         assert_eq!(before.len(), 1);
-        assert_eq!(parts_that_run("lease::old", &["lease::new", "lease::old"]), before);
+        let both = ["lease::new", "lease::old"].map(stack_test);
+        assert_eq!(parts_that_run("lease::old", &both), before);
     }
 
-    /// A quick test cannot drop out unnoticed when it is renamed.
+    /// A test without servers runs even without a part, unlike one in a module whose name merely starts the same.
     #[test]
-    fn every_quick_test_must_exist() {
-        assert_eq!(select_from(&QUICK, LongTests::None).unwrap(), QUICK);
-        assert!(
-            select_from(&QUICK[1..], LongTests::None)
-                .unwrap_err()
-                .to_string()
-                .contains(QUICK[0])
-        );
+    fn tests_without_servers_always_run() {
+        let names = ["dragonfly::takes_over", "dragonfly_real::takes_over"];
+        let tests = names.map(|name| LabTest::new("libs/cache/tests/real/main.rs", name));
+        let selected = select_part(&tests, LongTests::None);
+        assert_eq!(selected.iter().map(|test| &test.name).collect::<Vec<_>>(), [names[0]]);
+    }
+
+    /// A test that should always run cannot drop out unnoticed when it is renamed or moved.
+    #[test]
+    fn every_listed_test_must_exist() {
+        let cheap = CHEAP.map(|module| LabTest::new(module, "any"));
+        let tests: Vec<LabTest> = QUICK.map(stack_test).into_iter().chain(cheap).collect();
+        check_lists(&tests).unwrap();
+        let error = |tests| check_lists(tests).unwrap_err().to_string();
+        assert!(error(&tests[1..]).contains(QUICK[0]));
+        assert!(error(&tests[..QUICK.len()]).contains(CHEAP[0]));
     }
 }

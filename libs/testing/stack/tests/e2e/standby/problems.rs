@@ -1,8 +1,5 @@
 //! What keeps a group from following its source, and the ways out.
 
-use std::path::PathBuf;
-use std::time::Duration;
-
 use bloodraven_stack::lab::{Account, MysqlAccount, Series, connect};
 use bloodraven_stack::{Component, OutsideServer, Stack, StackOptions};
 use bloodraven_types::group::SiteStatus;
@@ -243,40 +240,5 @@ async fn a_newer_series_needs_consent() -> TestResult {
     stack.wait_for_source(SourceState::NeedsSeed).await?;
     stack.seed(&[]).await?;
     check_follows(&source, &stack, &SITES).await?;
-    Ok(stack.down().await?)
-}
-
-/// The controllers of an earlier release know no standbys. They make no site writable, also on request or when the head is lost.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the binaries of an earlier release: set BLOODRAVEN_EARLIER_ARCHIVER to the path of its bloodraven-backup"]
-async fn earlier_release_leaves_a_standby_read_only() -> TestResult {
-    /// Longer than the write lease, a re-assert and an emergency failover take.
-    const OBSERVATION: Duration = Duration::from_secs(25);
-    let earlier = PathBuf::from(std::env::var("BLOODRAVEN_EARLIER_ARCHIVER")?);
-    let (source, stack) = follow(StackOptions::for_test("earlier")).await?;
-    let watches = [
-        WritableWatch::start(&stack, "iad")?,
-        WritableWatch::start(&stack, "pdx")?,
-    ];
-    for program in Component::ALL {
-        stack.replace_program(program, Some(&earlier.with_file_name(program.name())));
-        stack.restart(program).await?;
-    }
-    stack.request_failover("pdx").await?;
-    tokio::time::sleep(OBSERVATION).await;
-    stack.lab().kill(&mysqld("iad")).await?;
-    tokio::time::sleep(OBSERVATION).await;
-    stack.lab().start(&mysqld("iad")).await?;
-    for program in Component::ALL {
-        stack.replace_program(program, None);
-        stack.restart(program).await?;
-    }
-    check_follows(&source, &stack, &SITES).await?;
-    for samples in watches.map(WritableWatch::stop) {
-        assert!(!samples.is_empty() && samples.iter().all(|(_, is_writable)| !is_writable));
-    }
-    source.execute("SET GLOBAL read_only = ON").await?;
-    cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
-    write_as_application(&stack).await?;
     Ok(stack.down().await?)
 }
