@@ -7,8 +7,8 @@ use anyhow::Result;
 use bloodraven_archive::{RequestStep, next_request_step, running_operation};
 use bloodraven_failover::restore::record::release_unused_claim;
 use bloodraven_ports::{Clock as _, GroupStore as _, StoreError};
+use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::latest::Group;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -9,9 +9,8 @@ use bloodraven_archive::can_cancel;
 use bloodraven_failover::restore::record::release_unused_claim;
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
-use bloodraven_types::GroupStatus;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupStatus};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -1,8 +1,7 @@
 //! The archiver's metrics.
 
-use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind, OperationPhase};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 const LAG: &str = "bloodraven_backup_archive_lag_seconds";
 const GAP: &str = "bloodraven_backup_archive_gap";

@@ -6,9 +6,8 @@ use anyhow::Result;
 use bloodraven_archive::{Entry, Manifest, Outline, Window, due_backup};
 use bloodraven_bucket::Catalog;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -9,11 +9,10 @@ use bloodraven_failover::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 use bloodraven_ports::ServerAddress;
-use bloodraven_types::SiteRole;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteRole};
 use jiff::Timestamp;
 use tokio::time::timeout;
 

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use bloodraven_archive::{TableSelector, operation_uuid, running_operation};
-use bloodraven_types::GroupStatus;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupStatus};
 use uuid::Uuid;
 
 use crate::clients::Clients;

@@ -5,10 +5,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::{can_cancel, must_finish, operation_uuid};
 use bloodraven_ports::Clock as _;
-use bloodraven_types::GroupStatus;
 use bloodraven_types::backup::OperationKind;
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::escape_controls;
+use bloodraven_types::{Group, GroupStatus};
 use futures::FutureExt as _;
 use tokio::time::sleep;
 
@@ -113,7 +112,6 @@ async fn attempt(task: &Task) -> Result<String> {
         OperationKind::Restore => restore::restore(task).boxed(),
         OperationKind::TableRestore => restore::restore_tables(task).boxed(),
         OperationKind::DryRun => return restore::dry_run(task).boxed().await,
-        _ => bail!("this release cannot run a {kind}"),
     };
     tokio::select! {
         result = disk::guard(&config.work_dir, keep_free_percent, work) => result,

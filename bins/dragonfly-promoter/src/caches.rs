@@ -7,7 +7,7 @@ use bloodraven_controllers::dragonfly_promoter::{
     PassReport, check_cache, ignore_cacheless_group, run_cache_reconciler,
 };
 use bloodraven_service::Context;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 use bloodraven_runtime::{Clients, watch_group_events};
 use bloodraven_types::group::CACHE_READY_CONDITION;

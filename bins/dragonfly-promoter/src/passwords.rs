@@ -2,7 +2,7 @@
 
 use bloodraven_cache::{CacheCredentials, CachePasswords};
 use bloodraven_kubernetes::KubernetesCaches;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 /// Loads the cache adapter's credentials from Secrets.
 #[derive(Clone)]

@@ -2,8 +2,7 @@
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::{AddedEventReason, Group};
+use bloodraven_types::{EventReason, Group, Timestamp};
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::Event as KubeEvent;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
@@ -114,7 +113,7 @@ impl Server {
     pub(crate) async fn group(&self, name: &str) -> anyhow::Result<Group> {
         let stored = self.get_raw_group(name).await?;
         match stored {
-            Some(stored) => Ok(bloodraven_crd::latest::read(stored)?),
+            Some(stored) => Ok(bloodraven_crd::read(stored)?),
             None => Err(anyhow!(self.missing_group_message(name).await)),
         }
     }
@@ -158,7 +157,7 @@ impl Server {
         };
         let patch = Patch::Merge(json!({ "metadata": metadata, "spec": spec }));
         match self.groups().patch(&group.key.name, &params, &patch).await {
-            Ok(stored) => Ok(Some(bloodraven_crd::latest::read(serde_json::to_value(stored)?)?)),
+            Ok(stored) => Ok(Some(bloodraven_crd::read(serde_json::to_value(stored)?)?)),
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(None),
             Err(error) => Err(error).with_context(|| format!("changing the spec of {}", group.key)),
         }
@@ -192,7 +191,7 @@ impl Server {
                 }
                 Err(_) => return None,
             };
-            Some(object.read_latest().context("reading the group").map(Some))
+            Some(object.read().context("reading the group").map(Some))
         })
     }
 
@@ -227,12 +226,7 @@ impl Server {
     }
 
     /// Creates an Event about the group.
-    pub(crate) async fn emit_event(
-        &self,
-        group: &Group,
-        reason: AddedEventReason,
-        message: &str,
-    ) -> anyhow::Result<()> {
+    pub(crate) async fn emit_event(&self, group: &Group, reason: EventReason, message: &str) -> anyhow::Result<()> {
         let (resource, now) = (resource(), crate::clock::now().whole_seconds());
         let event = serde_json::from_value(serde_json::json!({
             "metadata": { "generateName": format!("{}.", group.key.name) },
@@ -303,7 +297,7 @@ pub(crate) fn parse_snapshot(stored: Value) -> anyhow::Result<GroupSnapshot> {
         .unwrap_or_default()
         .to_owned();
     // The error's own message includes its source.
-    let group = bloodraven_crd::latest::read(stored).map_err(|error| anyhow!("reading group {name}: {error}"))?;
+    let group = bloodraven_crd::read(stored).map_err(|error| anyhow!("reading group {name}: {error}"))?;
     Ok(GroupSnapshot {
         group,
         created,

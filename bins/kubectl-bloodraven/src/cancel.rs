@@ -2,8 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, SCHEDULED_FAILOVER};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, RunId};
+use bloodraven_types::{Group, Phase, RunId};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Cancel;

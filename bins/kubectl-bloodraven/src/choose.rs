@@ -9,9 +9,8 @@ use bloodraven_failover::standby;
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, RunId, SiteName};
+use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Choose;

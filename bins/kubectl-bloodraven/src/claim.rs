@@ -10,8 +10,7 @@
 
 use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, SiteName};
+use bloodraven_types::{ConfigDuration, Group, SiteName};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::{Claim, Kind, Release};

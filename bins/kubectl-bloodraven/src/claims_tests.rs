@@ -2,9 +2,8 @@
 
 use bloodraven_crd::HoldRequest;
 use bloodraven_failover::ownership::claimant::{self, Claimant};
-use bloodraven_types::ConfigDuration;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, Group};
 use clap::Parser;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;

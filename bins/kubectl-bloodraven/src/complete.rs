@@ -77,7 +77,7 @@ pub(crate) async fn run(words: &[String]) -> u8 {
 async fn fetch_names(cluster: &Cluster, wanted: &Completion) -> anyhow::Result<Vec<String>> {
     let server = Server::connect(cluster).await?;
     if let Completion::Site(group) = wanted {
-        let sites = server.group(group).await?.base.spec.sites;
+        let sites = server.group(group).await?.spec.sites;
         return Ok(sites.iter().map(|site| site.name.to_string()).collect());
     }
     let groups = server.list_raw_groups(false).await?;

@@ -15,8 +15,7 @@ use bloodraven_failover::ownership::hold::{
 use bloodraven_types::enums::UnstableReason;
 use bloodraven_types::group::FAILOVER_READY_CONDITION;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 

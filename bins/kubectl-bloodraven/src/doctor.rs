@@ -8,10 +8,9 @@ use bloodraven_prerequisites::{
     BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_clock_skew,
     check_server_certificates, find_needs, judge_group, without_repeated_problems, worst_severity,
 };
-use bloodraven_types::SiteName;
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, ListParams};

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use bloodraven_types::Group;
 use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, PlannedFailoverRequest};
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::DryRun;
 use futures::StreamExt;
 

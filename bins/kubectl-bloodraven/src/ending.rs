@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use bloodraven_types::TerminalMarker;
 use bloodraven_types::enums::{Outcome, Reason, Warning};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, TerminalMarker};
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,9 +9,8 @@ use bloodraven_failover::fitness;
 use bloodraven_mysql::binlog::{PrintError, Printer};
 use bloodraven_mysql::keyring::LogFile;
 use bloodraven_ports::contain_panic;
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::api::Server;
 use crate::args::Errant;

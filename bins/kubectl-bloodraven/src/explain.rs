@@ -1,7 +1,7 @@
 //! `explain`: shows why a planned failover is waiting, deferred, refused or held, and the next step.
 
+use bloodraven_types::Group;
 use bloodraven_types::enums::EventReason;
-use bloodraven_types::latest::Group;
 
 use crate::api::Server;
 use crate::args::Explain;

@@ -1,8 +1,7 @@
 //! Groups for tests, as an API server would send them.
 
-use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 use serde_json::{Value, json};
 
 use crate::render::GroupSnapshot;
@@ -225,7 +224,7 @@ impl Fixture {
 
     /// The group.
     pub(crate) fn group(&self) -> Group {
-        bloodraven_crd::latest::read(self.value()).unwrap()
+        bloodraven_crd::read(self.value()).unwrap()
     }
 
     /// The group, parsed for rendering.

@@ -2,9 +2,8 @@
 
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::enums::Phase;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::{ObjectUid, RunId, SiteName, Timestamp};
+use bloodraven_types::{Group, ObjectUid, RunId, SiteName, Timestamp};
 
 use crate::ending::RunResult;
 

@@ -1,9 +1,8 @@
 //! `ack-planned-failover-hold`: confirms that the sites have been repaired manually.
 
 use bloodraven_failover::ownership::automation_hold;
-use bloodraven_types::RunId;
 use bloodraven_types::annotation::ACKNOWLEDGE_HOLD;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, RunId};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::AckHold;

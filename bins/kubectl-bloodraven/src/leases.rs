@@ -3,9 +3,9 @@
 use anyhow::{Context, anyhow};
 use bloodraven_crd::{GROUP_LABEL, HOLD_KIND, HOLD_KIND_LABEL, read_hold};
 use bloodraven_failover::ownership::hold::{HoldWatch, is_revoked};
+use bloodraven_types::Group;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::hold::{DeploymentHold, StandingHold};
-use bloodraven_types::latest::Group;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use bloodraven_failover::status::readiness::TOPOLOGY_MANAGER;
 use bloodraven_types::components::CONTROLLERS;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lease::{HOLDER_ANNOTATION, STATE_ANNOTATION};
-use bloodraven_types::{HolderIdentity, LeaseState, SiteName, Timestamp};
+use bloodraven_types::{Group, HolderIdentity, LeaseState, SiteName, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::ResourceExt as _;
 

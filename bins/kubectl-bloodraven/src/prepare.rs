@@ -15,8 +15,7 @@ use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::planned::describe_unknown_site;
 use bloodraven_prerequisites::{Action, Finding, Need, Sql, Step, Survey, find_guard_needs, find_needs, steps};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, SiteName};
+use bloodraven_types::{ConfigDuration, Group, SiteName};
 
 use crate::api::{Server, WriteOutcome};
 use crate::args::Kind;

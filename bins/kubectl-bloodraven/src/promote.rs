@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bloodraven_failover::status::availability::ranked_candidates;
 use bloodraven_failover::view::primary;
-use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::EventReason;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 use futures::{Stream, StreamExt};
 
 use crate::api::{CONFLICT_MESSAGE, NewestEvent, Server, WriteOutcome};
@@ -39,7 +38,7 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
                     &server.missing_group_message(&options.group).await,
                 ));
             };
-            let group = bloodraven_crd::latest::read(stored)?;
+            let group = bloodraven_crd::read(stored)?;
             let Some(best) = ranked_candidates(&group).first().copied() else {
                 return Ok(report_error(
                     exit::NOT_STARTED,
@@ -71,7 +70,7 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
                 &server.missing_group_message(&options.group).await,
             ));
         };
-        let group = bloodraven_crd::latest::read(stored)?;
+        let group = bloodraven_crd::read(stored)?;
         let (value, before) = match validate_request(&group, &request) {
             Decision::Submit { value, before } => (value, before),
             Decision::AlreadyActive => {

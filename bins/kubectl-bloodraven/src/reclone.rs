@@ -3,10 +3,9 @@
 
 use anyhow::bail;
 use bloodraven_failover::repair::reclone::{RequestDecision, evaluate_request};
-use bloodraven_types::RecloneRequest;
 use bloodraven_types::annotation::RECLONE_SITE;
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::RecloneRequestError;
+use bloodraven_types::{Group, RecloneRequest};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Reclone;

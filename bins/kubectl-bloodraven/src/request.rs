@@ -6,8 +6,7 @@ use bloodraven_failover::status::availability::unavailability;
 use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{PlannedFailover, RunId, SiteName};
+use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
 
 use crate::ending::RunResult;
 

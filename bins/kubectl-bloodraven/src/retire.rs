@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use bloodraven_failover::repair::{self, reclone};
 use bloodraven_failover::{durability, fitness};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 use serde_json::json;
 
 use crate::api::{Server, WriteOutcome};

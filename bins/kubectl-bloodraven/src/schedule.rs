@@ -1,9 +1,8 @@
 //! `promote --at`: stores a scheduled failover on the group. The admission controller requests it when it is due.
 
-use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::{PlannedFailoverRequest, SCHEDULED_FAILOVER};
-use bloodraven_types::latest::Group;
 use bloodraven_types::scheduled_failover::ScheduledFailover;
+use bloodraven_types::{Group, Timestamp};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Promote;
@@ -37,7 +36,7 @@ pub(crate) async fn run(
                 &server.missing_group_message(&options.group).await,
             ));
         };
-        let group = bloodraven_crd::latest::read(stored)?;
+        let group = bloodraven_crd::read(stored)?;
         // The other objections describe the present, which may have changed by then.
         if let Decision::Invalid(problem) = validate_request(&group, &request) {
             return Ok(report_error(exit::USAGE, &problem));

@@ -6,8 +6,7 @@ use anyhow::{Context as _, bail};
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, SiteName, SiteRole};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::OneSite;

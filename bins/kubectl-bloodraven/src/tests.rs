@@ -1,8 +1,7 @@
 //! Tests of request validation, run tracking and exit codes.
 
-use bloodraven_types::RunId;
 use bloodraven_types::enums::{Outcome, Warning};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, RunId};
 use serde_json::json;
 
 use crate::cancel::{Withdrawal, plan_withdrawal};

@@ -23,8 +23,8 @@ use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::group::{
     CACHE_READY_CONDITION, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, READY_CONDITION, SiteStatus,
 };
-use bloodraven_types::latest::{Group, SourceState};
-use bloodraven_types::{Phase, SiteState, Timestamp};
+use bloodraven_types::source::SourceState;
+use bloodraven_types::{Group, Phase, SiteState, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::overdue::describe_overdue_phase;

@@ -11,8 +11,7 @@ use bloodraven_ports::{
 };
 use bloodraven_runtime::Clients;
 use bloodraven_service::SystemClock;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 
 const DNS_FLIPS: &str = "bloodraven_dns_flips_total";
 const TAINT_OPERATIONS: &str = "bloodraven_taint_operations_total";

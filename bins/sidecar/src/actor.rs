@@ -18,8 +18,10 @@ use bloodraven_ports::GroupStore;
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
 use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
-use bloodraven_types::latest::{BinaryLogReport, Group, NeededKey, SidecarReport, UnfencedShutdown};
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::binary_logs::BinaryLogReport;
+use bloodraven_types::encryption::NeededKey;
+use bloodraven_types::lease::UnfencedShutdown;
+use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::StreamExt as _;
 use futures::channel::oneshot;
 use futures::stream::unfold;
@@ -74,14 +76,11 @@ impl Responder for RequestSender {
             status.saved_tail = tail.saved;
             status.problems.extend(tail.problem);
             status.problems.extend(self.stop.problem());
+            status.binary_logs = Some(self.binary_logs.borrow().clone());
+            status.needed_key.clone_from(&self.needed_key.borrow());
+            status.unfenced_shutdown = self.shutdown.current();
         }
         answer
-    }
-
-    fn complete_report(&self, report: &mut SidecarReport) {
-        report.binary_logs = Some(self.binary_logs.borrow().clone());
-        report.needed_key.clone_from(&self.needed_key.borrow());
-        report.unfenced_shutdown = self.shutdown.current();
     }
 }
 

@@ -17,9 +17,8 @@ use bloodraven_failover::durability::manages_semi_sync;
 use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
 use bloodraven_failover::status::availability::Readiness;
 use bloodraven_service::{Failing, Health};
-use bloodraven_types::SiteName;
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -181,7 +180,7 @@ mod tests {
                 { "name": replica, "state": "read-only", "replicating": true, "secondsBehindSource": 0 },
             ],
         });
-        Group::from(bloodraven_types::Group {
+        bloodraven_types::Group {
             key: GroupKey::new("shop", "orders"),
             uid: ObjectUid::new("uid-1"),
             resource_version: ResourceVersion::new("1"),
@@ -206,11 +205,13 @@ mod tests {
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
                 credentials: None,
+                binary_logs: None,
+                source: None,
             },
             status: from_value(status).unwrap(),
             holds: Vec::new(),
             problems: Vec::new(),
-        })
+        }
     }
 
     fn terminating() -> Group {

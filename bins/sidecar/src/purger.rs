@@ -9,8 +9,8 @@ use std::time::Duration;
 use bloodraven_failover::binary_logs::{self, Needs, Usage};
 use bloodraven_mysql::{BinaryLogs, LocalServer, PurgeBlocker, PurgeSuspect};
 use bloodraven_ports::{Clock, LocalError};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::{BinaryLogReport, Group};
+use bloodraven_types::binary_logs::BinaryLogReport;
+use bloodraven_types::{Group, SiteName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -8,8 +8,7 @@ use bloodraven_failover::lease::ServerState;
 use bloodraven_failover::status::roles::readable_sites;
 use bloodraven_failover::view::primary;
 use bloodraven_service::{Failing, Health};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, MonotonicTime, SiteName};
+use bloodraven_types::{ConfigDuration, Group, MonotonicTime, SiteName};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use bloodraven_bus::{Delivery, Inbox, InboxOptions};
 use bloodraven_controllers::common::presence::ControllerPresence;
 use bloodraven_controllers::status_writer::router::Router;
 use bloodraven_kubernetes::{GroupEvent, watch_groups};
-use bloodraven_messages::latest::{Payload, SubjectFilter};
+use bloodraven_messages::v1::{Payload, SubjectFilter};
 use bloodraven_ports::Clock as _;
 use bloodraven_runtime::{Acknowledgement, BusOnlyConfig, Clients};
 use bloodraven_service::{BoxError, Context};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_failover::status::outage;
 use bloodraven_failover::{Effect, LogLine};
+use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyOutcome;
-use bloodraven_types::latest::Group;
 
 /// The duration of a run, from its start to its end.
 pub(crate) const RUN_DURATION: &str = "bloodraven_planned_failover_duration_seconds";

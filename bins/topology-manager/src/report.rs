@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bloodraven_controllers::topology_manager::report::Report;
 use bloodraven_failover::fitness;
-use bloodraven_types::latest::{SourceState, SourceStatus};
+use bloodraven_types::source::{SourceState, SourceStatus};
 
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{GroupKey, SiteRole, SiteState};

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_ledger::MonotonicTime;
+use bloodraven_types::Group;
 use bloodraven_types::enums::{EmergencyOutcome, Phase};
-use bloodraven_types::latest::Group;
 
 use crate::certificates::NotReloaded;
 use crate::clients::Clients;
@@ -184,7 +184,7 @@ async fn reset_group(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::R
     if scenario.needs_hardware() {
         group.correct_failover_time().await?;
     }
-    let site = group.object.read().await?.base.status.active_site;
+    let site = group.object.read().await?.status.active_site;
     if site.context("the group has no primary")?.as_str() != FIRST {
         let run = group.planned_failover(FIRST).await?;
         if run.phase != Phase::Succeeded {

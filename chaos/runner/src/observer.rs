@@ -5,10 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bloodraven_stack::GroupObject;
-use bloodraven_types::RunId;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyOutcome;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, RunId};
 use jiff::Timestamp;
 use mysql_async::Opts;
 use tokio::task::JoinHandle;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bloodraven_stack::GroupObject;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

@@ -50,7 +50,7 @@ pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result
 /// Fails over to the other candidate and back.
 async fn fail_over_and_back(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     group.set_durability(Durability::Async).await?;
-    let now = group.object.read().await?.base.status.active_site;
+    let now = group.object.read().await?.status.active_site;
     let now = now.context("the group has no primary")?;
     let (here, others): (Vec<&str>, Vec<&str>) = CANDIDATES.iter().partition(|site| **site == now.as_str());
     for to in others.into_iter().chain(here) {

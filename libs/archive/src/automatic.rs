@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 use crate::format::Manifest;
 use crate::outline::Outline;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bloodraven_gtid::{GtidSet, parse_uuid};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use jiff::Timestamp;
 
 use crate::format::{Cause, Commit, Entry, Owner, Promotion, Section, Segment, Timeline};

@@ -2,8 +2,7 @@
 
 use bloodraven_failover::restore::{is_replacing_data, unfinished};
 use bloodraven_types::backup::{Operation, OperationKind, RestoreRequest};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Timestamp, annotation};
+use bloodraven_types::{Group, Timestamp, annotation};
 use uuid::Uuid;
 
 use crate::plan::Point;

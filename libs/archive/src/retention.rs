@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_types::Group;
 use bloodraven_types::backup::OperationKind;
-use bloodraven_types::latest::Group;
 use jiff::Timestamp;
 
 use crate::format::{Manifest, Verification};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_nats::{Auth, Client, ConnectOptions, Event, ReconnectToServer, jetstream};
-use bloodraven_messages::latest::inbox_prefix;
+use bloodraven_messages::v1::inbox_prefix;
 use bloodraven_ports::Password;
 use bloodraven_types::requirements::{NATS, Version};
 use secrecy::ExposeSecret as _;

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use async_nats::{Client, Request};
-use bloodraven_messages::latest::{cache_inquiry, rights_inquiry, site_inquiry};
+use bloodraven_messages::v1::{cache_inquiry, rights_inquiry, site_inquiry};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 use bloodraven_types::{GroupKey, SiteName, SiteState};
 use bytes::Bytes;

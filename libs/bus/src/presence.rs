@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_messages::latest::{manager_presence, program_presence};
+use bloodraven_messages::v1::{manager_presence, program_presence};
 use bloodraven_ports::{Actor, Clock, PresenceReply};
 use bloodraven_types::Timestamp;
 

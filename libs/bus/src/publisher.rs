@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::{Client, HeaderMap, HeaderValue};
-use bloodraven_messages::latest::{Kind, Message, Payload, encode};
+use bloodraven_messages::v1::{Kind, Message, Payload, encode};
 use bloodraven_ports::{Actor, Bus, BusError, Clock, PresenceReply};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
-use bloodraven_types::latest::Group;
 use bloodraven_types::run::RunRef;
-use bloodraven_types::{Command, Fact, Phase};
+use bloodraven_types::{Command, Fact, Group, Phase};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 

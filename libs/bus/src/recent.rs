@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_messages::latest::{Message, MessageId, Payload};
+use bloodraven_messages::v1::{Message, MessageId, Payload};
 use bloodraven_types::{Revision, RunId};
 use tokio::time::Instant;
 

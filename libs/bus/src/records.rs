@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bloodraven_messages::latest::Message;
+use bloodraven_messages::v1::Message;
 use bloodraven_types::GroupKey;
 use tokio::sync::Notify;
 

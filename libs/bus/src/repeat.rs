@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use async_nats::{Client, HeaderMap, Subject, Subscriber, connection::State};
-use bloodraven_messages::latest::MessageId;
+use bloodraven_messages::v1::MessageId;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::consumer::{DeliverPolicy, pull::OrderedConfig};
 use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
-use bloodraven_messages::latest::{Message, decode, group_subjects};
+use bloodraven_messages::v1::{Message, decode, group_subjects};
 use bloodraven_types::{GroupKey, RunId};
 use futures::StreamExt as _;
 use futures::future::try_join_all;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::{Config, DiscardPolicy, Info, RetentionPolicy, StorageType};
 use async_nats::jetstream::{ErrorCode, context::CreateStreamErrorKind};
-pub use bloodraven_messages::latest::STREAM;
-use bloodraven_messages::latest::STREAM_SUBJECTS;
+pub use bloodraven_messages::v1::STREAM;
+use bloodraven_messages::v1::STREAM_SUBJECTS;
 use tracing::{info, warn};
 
 use crate::connection::Connection;

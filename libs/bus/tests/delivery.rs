@@ -15,7 +15,7 @@ use std::time::Duration;
 use async_nats::header::NATS_MESSAGE_ID;
 use bloodraven_bus::{Inbox, InboxOptions, NatsBus, Presence, STREAM, ensure_stream, read_run};
 use bloodraven_lab::Wait;
-use bloodraven_messages::latest::{Message, encode};
+use bloodraven_messages::v1::{Message, encode};
 use bloodraven_ports::{Actor, Bus as _, Clock as _, PresenceReply};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::fact::Waiting;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bloodraven_bus::{BusOptions, Connection, Inbox, InboxOptions, STREAM, connect, read_run};
 use bloodraven_lab::{LabOptions, ProcessName};
-use bloodraven_messages::latest::{Message, SubjectFilter};
+use bloodraven_messages::v1::{Message, SubjectFilter};
 use bloodraven_ports::Bus as _;
 use bloodraven_types::Fact;
 use bloodraven_types::fact::Lagging;

@@ -1,11 +1,6 @@
 //! The CustomResourceDefinition: the schema that kube derives, made structural and extended with CEL rules.
 
-use bloodraven_types::latest::{SpecAdditions, StatusAdditions};
 use kube::CustomResourceExt;
-use kube::core::schema::{OptionalEnum, StructuralSchemaRewriter};
-use schemars::JsonSchema;
-use schemars::generate::SchemaSettings;
-use schemars::transform::AddNullable;
 use serde_json::{Map, Value, json};
 
 use crate::resource::MysqlFailoverGroup;
@@ -46,8 +41,6 @@ pub fn definition() -> Result<Value, DefinitionError> {
     let schema = definition
         .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
         .ok_or_else(|| DefinitionError::NoSuchField("openAPIV3Schema".to_owned()))?;
-    add_fields::<SpecAdditions>(node(schema, "spec")?)?;
-    add_fields::<StatusAdditions>(node(schema, "status")?)?;
     normalize(schema);
     for duration in DURATION_RULES {
         let node = spec_node(schema, duration.path)?;
@@ -71,22 +64,6 @@ pub fn definition() -> Result<Value, DefinitionError> {
     // outage.
     node(schema, "status")?.insert(MAP_TYPE.to_owned(), json!("atomic"));
     Ok(definition)
-}
-
-/// Adds the fields of `T` to the schema of an object, in the form that kube derives.
-fn add_fields<T: JsonSchema>(object: &mut Map<String, Value>) -> Result<(), DefinitionError> {
-    let generator = SchemaSettings::openapi3()
-        .with(|settings| settings.inline_subschemas = true)
-        .with_transform(AddNullable::default())
-        .with_transform(StructuralSchemaRewriter)
-        .with_transform(OptionalEnum)
-        .into_generator();
-    let added = generator.into_root_schema_for::<T>();
-    let added = added.get("properties").and_then(Value::as_object);
-    let fields = object.get_mut("properties").and_then(Value::as_object_mut);
-    let fields = fields.ok_or_else(|| DefinitionError::NoSuchField("properties".to_owned()))?;
-    fields.extend(added.cloned().unwrap_or_default());
-    Ok(())
 }
 
 /// Returns the CRD as the YAML that is committed at [`CRD_FILE`].

@@ -11,7 +11,6 @@
 
 mod definition;
 mod hold;
-pub mod latest;
 mod read;
 mod resource;
 mod rules;

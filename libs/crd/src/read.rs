@@ -7,7 +7,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bloodraven_types::group::SpecProblem;
-use bloodraven_types::latest::ExtendedGroup;
 use bloodraven_types::{Group, GroupKey, GroupStatus, ObjectUid, ResourceVersion};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
@@ -69,14 +68,6 @@ impl StoredGroup {
     /// # Errors
     /// When a field cannot be parsed. The error has the path of the first such field.
     pub fn read(self) -> Result<Group, ReadError> {
-        self.read_latest().map(|group| group.base)
-    }
-
-    /// Like [`read`](Self::read), with the fields that [`Group`] does not have.
-    ///
-    /// # Errors
-    /// When a field cannot be parsed. The error has the path of the first such field.
-    pub fn read_latest(self) -> Result<ExtendedGroup, ReadError> {
         let metadata = self.metadata;
         let namespace = metadata.namespace.ok_or(ReadError::Metadata("namespace"))?;
         let name = metadata.name.ok_or(ReadError::Metadata("name"))?;
@@ -85,7 +76,7 @@ impl StoredGroup {
             .resource_version
             .ok_or(ReadError::Metadata("resourceVersion"))?;
         let spec = self.spec.as_deref().map_or("null", RawValue::get);
-        let base_spec: MysqlFailoverGroupSpec = parse_field("spec", spec)?;
+        let spec: MysqlFailoverGroupSpec = parse_field("spec", spec)?;
         let status = self
             .status
             .as_deref()
@@ -94,22 +85,17 @@ impl StoredGroup {
             path: "status".to_owned(),
             problem,
         })?;
-        let mut group = ExtendedGroup::from(Group {
+        let mut group = Group {
             key: GroupKey::new(namespace, name),
             uid: ObjectUid::new(uid),
             resource_version: ResourceVersion::new(version),
             generation: metadata.generation.unwrap_or_default(),
             annotations: metadata.annotations.unwrap_or_default(),
-            spec: base_spec.into(),
+            spec: spec.into(),
             status: status.unwrap_or_default().0,
             holds: Vec::new(),
             problems: Vec::new(),
-        });
-        // A second pass skips the other fields. `#[serde(flatten)]` would copy all of them into a buffer.
-        group.added_spec = parse_field("spec", spec)?;
-        if let Some(status) = &self.status {
-            group.added_status = parse_field("status", status.get())?;
-        }
+        };
         group.problems = validate_group(&group).into_iter().map(SpecProblem::from).collect();
         Ok(group)
     }
@@ -148,15 +134,7 @@ impl Resource for StoredGroup {
 ///
 /// # Errors
 /// When a field cannot be parsed. The error has the path of the first such field.
-pub fn read(object: Value) -> Result<Group, ReadError> {
-    read_latest(object).map(|group| group.base)
-}
-
-/// Parses and validates one object, with the fields that [`Group`] does not have.
-///
-/// # Errors
-/// When a field cannot be parsed. The error has the path of the first such field.
-pub fn read_latest(mut object: Value) -> Result<ExtendedGroup, ReadError> {
+pub fn read(mut object: Value) -> Result<Group, ReadError> {
     let mut take = |name: &str| object.get_mut(name).map(Value::take).unwrap_or_default();
     let metadata: UsedMetadata = field("metadata", &take("metadata"))?;
     let mut text = |name: &str| {
@@ -172,7 +150,7 @@ pub fn read_latest(mut object: Value) -> Result<ExtendedGroup, ReadError> {
         spec: text("spec")?,
         status: text("status")?,
     };
-    stored.read_latest()
+    stored.read()
 }
 
 fn parse_field<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, ReadError> {

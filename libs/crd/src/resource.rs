@@ -1,10 +1,12 @@
 //! The custom resource: the spec and its defaults.
 
+use bloodraven_types::binary_logs::BinaryLogsSpec;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{
     CredentialsSpec, DnsSpec, DragonflySpec, GroupSpec, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec,
     SidecarSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::{ConfigDuration, SiteName, SiteRole, SiteSpec};
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -111,6 +113,13 @@ pub struct MysqlFailoverGroupSpec {
     /// groups share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<CredentialsSpec>,
+    /// The purge of binary logs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binary_logs: Option<BinaryLogsSpec>,
+    /// Makes the group a standby: no site accepts writes, and one replicates from this server. Adding it to a running group
+    /// stops that group's writes. Only `kubectl bloodraven cutover` ends that; removing this field does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SourceSpec>,
 }
 
 impl From<MysqlFailoverGroupSpec> for GroupSpec {
@@ -142,6 +151,8 @@ impl From<MysqlFailoverGroupSpec> for GroupSpec {
             clone_timeout: spec.clone_timeout,
             connection_drain_timeout: spec.connection_drain_timeout,
             credentials: spec.credentials,
+            binary_logs: spec.binary_logs,
+            source: spec.source,
         }
     }
 }
@@ -167,6 +178,8 @@ impl From<GroupSpec> for MysqlFailoverGroupSpec {
             clone_timeout: spec.clone_timeout,
             connection_drain_timeout: spec.connection_drain_timeout,
             credentials: spec.credentials,
+            binary_logs: spec.binary_logs,
+            source: spec.source,
         }
     }
 }

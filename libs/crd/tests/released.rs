@@ -1,10 +1,10 @@
-//! The CRD accepts everything that the first release's CRD accepted. `golden/released-fields.json` has that release's
-//! fields, without descriptions.
+//! The CRD accepts everything that the CRD of release 0.4.0 accepted. `golden/released-fields.json` has that release's
+//! fields, without descriptions, and `golden/released-group.json` is an object that sets all of them.
 #![expect(clippy::panic, reason = "a helper of a test fails by panicking")]
 
 use std::collections::BTreeMap;
 
-use bloodraven_crd::definition;
+use bloodraven_crd::{MysqlFailoverGroupSpec, definition, read, status_value};
 use serde_json::{Map, Value};
 
 /// The schema of one field.
@@ -83,9 +83,9 @@ fn narrowing_reason(released: &Field, current: &Field) -> Option<String> {
     added.map(|field| format!("{field} has to be there"))
 }
 
-/// Every field of the first release still exists and accepts at least the same values. spec: X-VER-01
+/// Every field of the release still exists and accepts at least the same values. spec: X-VER-01
 #[test]
-fn a_group_of_the_first_release_is_accepted() {
+fn a_released_group_is_accepted() {
     let released: BTreeMap<String, Field> = serde_json::from_str(include_str!("golden/released-fields.json")).unwrap();
     let definition = definition().unwrap();
     let schema = definition.pointer("/spec/versions/0/schema/openAPIV3Schema").unwrap();
@@ -97,7 +97,18 @@ fn a_group_of_the_first_release_is_accepted() {
     });
     assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);
     assert!(
-        released.len() > 300,
+        released.len() > 500,
         "the released fields are those of the whole definition"
     );
+}
+
+/// Every field of a released object is read, and written back unchanged. spec: X-VER-01
+#[test]
+fn a_released_group_round_trips() {
+    let mut released: Value = serde_json::from_str(include_str!("golden/released-group.json")).unwrap();
+    let group = read(released.clone()).unwrap();
+    assert_eq!(group.status.legacy_run, None);
+    assert_eq!(status_value(&group.status).unwrap(), released["status"].take());
+    let spec = MysqlFailoverGroupSpec::from(group.spec);
+    assert_eq!(serde_json::to_value(spec).unwrap(), released["spec"].take());
 }

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 /// The archiver reports every 30 s, except during a failover.
 pub const MAX_REPORT_AGE: Duration = Duration::from_secs(120);

@@ -19,9 +19,8 @@ use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyPhase, Reclon
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncInForce, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{SemiSyncSource, ServerObservation};
-use bloodraven_types::{GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
+use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
@@ -231,7 +230,7 @@ pub fn accounted_ackers(group: &Group, primary: &SiteName) -> Vec<SiteName> {
 
 /// Whether the site's server may acknowledge without being told to, for example because of its option file.
 pub fn is_unverified(group: &Group, site: &SiteName) -> bool {
-    let unverified = group.added_status.unverified_ackers.as_ref();
+    let unverified = group.status.unverified_ackers.as_ref();
     group.status.semi_sync.is_none() || unverified.is_none_or(|sites| sites.contains(site))
 }
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bloodraven_types::annotation::ROTATING_KEYRING;
-use bloodraven_types::latest::{Group, KeyNumber, NeededKey};
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::encryption::{KeyNumber, NeededKey};
+use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::fitness;
 
@@ -25,12 +25,12 @@ pub fn pending_key(group: &Group, site: &SiteName) -> Option<KeyNumber> {
 
 /// The key that the site last reported to encrypt with.
 pub fn current_key(group: &Group, site: &SiteName) -> Option<KeyNumber> {
-    Some(group.added_status.encryption.get(site.as_str())?.key)
+    Some(group.status.encryption.get(site.as_str())?.key)
 }
 
 /// Names a site whose next pod could not start, because the Secret lacks its key.
 pub fn describe_missing_key(group: &Group) -> Option<String> {
-    let mut sites = group.added_status.encryption.iter();
+    let mut sites = group.status.encryption.iter();
     sites.find_map(|(site, needed)| {
         Some(format!(
             "a new pod of \"{site}\" could not start: {}",
@@ -41,7 +41,7 @@ pub fn describe_missing_key(group: &Group) -> Option<String> {
 
 /// `status.encryption` after a sidecar's report, if that changes it.
 pub fn record_keys(group: &Group, site: &SiteName, report: Option<&NeededKey>) -> Option<BTreeMap<String, NeededKey>> {
-    let mut sites = group.added_status.encryption.clone();
+    let mut sites = group.status.encryption.clone();
     let is_running = fitness::status_of(group, site)
         .is_some_and(|status| matches!(status.state, SiteState::ReadOnly | SiteState::Writable));
     match report {
@@ -51,5 +51,5 @@ pub fn record_keys(group: &Group, site: &SiteName, report: Option<&NeededKey>) -
         None => sites.remove(site.as_str()),
     };
     sites.retain(|name, _| group.site(&SiteName::new(name)).is_some());
-    (sites != group.added_status.encryption).then_some(sites)
+    (sites != group.status.encryption).then_some(sites)
 }

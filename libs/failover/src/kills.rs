@@ -9,8 +9,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use crate::names::format_name_list;
 use crate::status::history;

@@ -10,8 +10,7 @@ use bloodraven_types::fact::{
     PromotionFailed, Published, Refused, StepFailed, TargetRestored, UnfenceFailed, Unfenced, Waiting,
 };
 use bloodraven_types::group::GroupStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Outcome, Phase, PlannedFailover, Reason, RunId, SiteName};
+use bloodraven_types::{EventReason, Group, Outcome, Phase, PlannedFailover, Reason, RunId, SiteName};
 
 /// One conditional write to the object. A step makes at most one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Policy, PublicationError};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteSpec};
+use bloodraven_types::{Group, SiteName, SiteSpec};
 use kube::{Client, ResourceExt as _};
 use secrecy::SecretString;
 

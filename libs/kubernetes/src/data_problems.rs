@@ -3,7 +3,7 @@
 
 use bloodraven_ports::StoreError;
 use bloodraven_types::GroupKey;
-use bloodraven_types::latest::DataProblems;
+use bloodraven_types::data_problems::DataProblems;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};

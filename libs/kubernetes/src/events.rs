@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
 use bloodraven_ports::Clock;
-use bloodraven_types::latest::{AnyEventReason, Group};
-use bloodraven_types::{EventReason, GroupKey, ObjectUid, Outcome, Timestamp};
+use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid, Outcome, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -55,7 +54,7 @@ enum Item {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct EventKey {
     uid: ObjectUid,
-    reason: AnyEventReason,
+    reason: EventReason,
     note: String,
 }
 
@@ -117,7 +116,7 @@ impl EventSink {
     }
 
     /// Queues an Event, or drops it when the queue is full.
-    pub(crate) fn emit(&self, group: &Group, reason: AnyEventReason, message: &str, outcome: Option<Outcome>) {
+    pub(crate) fn emit(&self, group: &Group, reason: EventReason, message: &str, outcome: Option<Outcome>) {
         let emitted = QueuedEvent {
             key: group.key.clone(),
             resource_version: group.resource_version.to_string(),
@@ -260,8 +259,8 @@ impl RecentEvents {
 
 /// Builds the Event's note: the message, followed by a link to the runbook. A rolled-back run needs no action and gets
 /// no link.
-fn note(reason: AnyEventReason, message: &str, outcome: Option<Outcome>) -> String {
-    let is_rolled_back = reason == EventReason::PlannedFailoverFailed.into() && outcome == Some(Outcome::RolledBack);
+fn note(reason: EventReason, message: &str, outcome: Option<Outcome>) -> String {
+    let is_rolled_back = reason == EventReason::PlannedFailoverFailed && outcome == Some(Outcome::RolledBack);
     let link = match reason.runbook_link().filter(|_| !is_rolled_back) {
         Some(link) => format!(" ({link})"),
         None => String::new(),
@@ -281,7 +280,7 @@ mod tests {
     fn event_key(note: &str) -> EventKey {
         EventKey {
             uid: ObjectUid::new("u-1"),
-            reason: EventReason::PlannedFailoverRejected.into(),
+            reason: EventReason::PlannedFailoverRejected,
             note: note.to_owned(),
         }
     }
@@ -322,33 +321,18 @@ mod tests {
     #[test]
     fn events_lead_to_the_runbook() {
         let link = " (k8s/runbook.md#mysqlgroupwithoutwriter)";
-        let lost = note(EventReason::NoPrimaryDetected.into(), "no site is writable", None);
+        let lost = note(EventReason::NoPrimaryDetected, "no site is writable", None);
         assert_eq!(lost, format!("no site is writable{link}"));
-        let long = note(
-            EventReason::NoPrimaryDetected.into(),
-            &"é".repeat(MAX_NOTE_LENGTH),
-            None,
-        );
+        let long = note(EventReason::NoPrimaryDetected, &"é".repeat(MAX_NOTE_LENGTH), None);
         assert!(
             long.len() <= MAX_NOTE_LENGTH && long.starts_with("éé") && long.ends_with(link),
             "{long}"
         );
-        assert_eq!(
-            note(EventReason::PlannedFailoverStarted.into(), "to pdx", None),
-            "to pdx"
-        );
-        let added = note(
-            bloodraven_types::latest::AddedEventReason::BinaryLogsAtRisk.into(),
-            "pdx",
-            None,
-        );
+        assert_eq!(note(EventReason::PlannedFailoverStarted, "to pdx", None), "to pdx");
+        let added = note(bloodraven_types::EventReason::BinaryLogsAtRisk, "pdx", None);
         assert_eq!(added, "pdx (k8s/runbook.md#mysqlbinarylogsatrisk)");
         for (outcome, has_link) in [(Outcome::RolledBack, false), (Outcome::SourceLeftFenced, true)] {
-            let ended = note(
-                EventReason::PlannedFailoverFailed.into(),
-                "the target lags",
-                Some(outcome),
-            );
+            let ended = note(EventReason::PlannedFailoverFailed, "the target lags", Some(outcome));
             assert_eq!(ended.contains("#mysqlfailoverneedshuman"), has_link, "{ended}");
         }
     }

@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use bloodraven_types::latest::Group;
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
-use bloodraven_types::{GroupKey, SiteName, SiteSpec};
+use bloodraven_types::{Group, GroupKey, SiteName, SiteSpec};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1;
 use kube::api::{ListParams, PartialObjectMeta, Patch, VersionMatch};
@@ -360,7 +359,7 @@ fn has_different_labels(pod: &Pod, labels: &Labels) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bloodraven_crd::latest::read;
+    use bloodraven_crd::read;
 
     fn pod(labels: &[(&str, &str)]) -> Pod {
         let labels: BTreeMap<&str, &str> = labels.iter().copied().collect();

@@ -6,9 +6,8 @@ use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
 use bloodraven_ports::{
     ClientAddressError, DnsKeys, PodLabels, PodRole, Publication, PublicationError, ValidityCheck, client_address,
 };
-use bloodraven_types::SiteName;
 use bloodraven_types::group::DnsUpdateSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;
 use kube::{Api, Client, ResourceExt};
@@ -216,7 +215,7 @@ fn is_published(live: &DynamicObject, group: &Group, endpoint: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bloodraven_crd::latest::read;
+    use bloodraven_crd::read;
 
     fn group(sites: Value) -> Group {
         read(json!({

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_crd::{API_GROUP, API_VERSION, KIND, ReadError, StoredGroup, latest, status_value};
+use bloodraven_crd::{API_GROUP, API_VERSION, KIND, ReadError, StoredGroup, status_value};
 use bloodraven_ports::{AnnotationChanges, Clock, GroupStore, LeaseError, LeaseStore, SitesUpdate, StoreError};
 use bloodraven_types::cache::DragonflyStatus;
+use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::{AnyEventReason, DataProblems, Group};
 use bloodraven_types::preflight::DryRun;
-use bloodraven_types::{GroupKey, GroupStatus, LeaseContent, ObjectUid, Outcome, WriteLease};
+use bloodraven_types::{EventReason, Group, GroupKey, GroupStatus, LeaseContent, ObjectUid, Outcome, WriteLease};
 use kube::Client;
 use serde_json::{Value, json};
 
@@ -16,6 +16,19 @@ use crate::events::EventSink;
 use crate::lease::KubernetesLeases;
 use crate::requests::GroupRequests;
 use crate::{data_problems, holds};
+
+/// The fields of `status` that an outdated CRD may drop without failing a failover. No safety rule depends on their
+/// presence, and `lastFailover` stands in for `lineage`.
+const DISPENSABLE_FIELDS: [&str; 8] = [
+    "lineage",
+    "history",
+    "unverifiedAckers",
+    "operations",
+    "spareAckers",
+    "encryption",
+    "cacheSnapshot",
+    "source",
+];
 
 /// Maximum number of attempts to write an observation to an object that is being modified concurrently.
 const SITES_ATTEMPTS: usize = 3;
@@ -193,7 +206,7 @@ impl GroupStore for KubernetesStore {
                 "status.plannedFailover holds a record in an unrecognized format; that run must be finished before a new run replaces it",
             ));
         }
-        let whole = latest::status_value(status, &group.added_status).map_err(|error| malformed(key, error))?;
+        let whole = status_value(status).map_err(|error| malformed(key, error))?;
         let body = json!({
             "apiVersion": format!("{API_GROUP}/{API_VERSION}"),
             "kind": KIND,
@@ -215,12 +228,9 @@ impl GroupStore for KubernetesStore {
         if committed.as_ref().is_ok_and(|committed| committed.status == *status) {
             return committed;
         }
-        // An outdated CRD that drops these must not fail a failover. No decision depends on `history`, and `lastFailover`
-        // stands in for `lineage`. The additions are not compared either.
-        let mut wanted = status_value(status).map_err(|error| malformed(key, error))?;
+        let mut wanted = whole;
         if let Some(fields) = wanted.as_object_mut() {
-            fields.remove("lineage");
-            fields.remove("history");
+            fields.retain(|name, _| !DISPENSABLE_FIELDS.contains(&name.as_str()));
         }
         match find_dropped_path(&wanted, &json!(stored)) {
             Some(path) => Err(malformed(
@@ -275,7 +285,7 @@ impl GroupStore for KubernetesStore {
         data_problems::write(&self.requests, key, problems).await
     }
 
-    async fn emit_with_outcome(&self, group: &Group, reason: AnyEventReason, message: &str, outcome: Option<Outcome>) {
+    async fn emit_with_outcome(&self, group: &Group, reason: EventReason, message: &str, outcome: Option<Outcome>) {
         self.events.emit(group, reason, message, outcome);
     }
 }
@@ -294,7 +304,7 @@ fn sites_patch(uid: &ObjectUid, update: &SitesUpdate) -> Value {
 }
 
 fn parse_group(key: &GroupKey, object: StoredGroup) -> Result<Group, StoreError> {
-    object.read_latest().map_err(|error: ReadError| malformed(key, error))
+    object.read().map_err(|error: ReadError| malformed(key, error))
 }
 
 fn malformed(key: &GroupKey, detail: impl ToString) -> StoreError {

@@ -13,9 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_ports::{NodeTaints, PublicationError, TaintAction, TaintChange, TaintOutcome};
-use bloodraven_types::latest::Group;
 use bloodraven_types::taints::{TAINT_EFFECT, TAINT_VALUE, format_taint_key};
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch};

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::latest::Group;
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
 use bloodraven_types::taints::{self, find_toleration};
-use bloodraven_types::{SiteName, SiteSpec};
+use bloodraven_types::{Group, SiteName, SiteSpec};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
 use kube::api::ListParams;

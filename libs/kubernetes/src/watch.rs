@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_crd::StoredGroup;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, ObjectUid};
+use bloodraven_types::{Group, GroupKey, ObjectUid};
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use kube::runtime::WatchStreamExt;
@@ -153,7 +152,7 @@ impl KnownGroups {
                 uid: former,
             });
         }
-        events.push(match object.read_latest() {
+        events.push(match object.read() {
             Ok(group) => GroupEvent::Applied(Box::new(group)),
             Err(error) => GroupEvent::Unreadable {
                 key,

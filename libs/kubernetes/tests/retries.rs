@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_crd::latest::read;
+use bloodraven_crd::read;
 use bloodraven_kubernetes::{ConnectOptions, KubernetesStore, StoreOptions, connect};
 use bloodraven_ports::{AnnotationChanges, Clock, GroupStore, SitesUpdate, StoreError};
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};

@@ -11,7 +11,7 @@ mod samples;
 
 use std::collections::BTreeSet;
 
-use bloodraven_messages::latest::{DecodeError, LARGEST_SET_BYTES, Message, Payload, decode, encode};
+use bloodraven_messages::v1::{DecodeError, LARGEST_SET_BYTES, Message, Payload, decode, encode};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Phase, WaitReason};
 use proptest::prelude::*;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
-use bloodraven_messages::latest::{Kind, SubjectFilter, asyncapi, decode, encode, nats_permissions, schemas};
+use bloodraven_messages::v1::{Kind, SubjectFilter, asyncapi, decode, encode, nats_permissions, schemas};
 use serde_json::Value;
 
 fn committed_path(path: &str) -> PathBuf {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_ports::{
     Database, DatabaseError, GroupAccess, HostResponse, SecretAge, ServerAddress, SourceError, SourceRead,
 };
-use bloodraven_types::latest::{SourceObservation, SourceSpec};
+use bloodraven_types::source::{SourceObservation, SourceSpec};
 use bloodraven_types::tls::ChannelTls;
 
 use crate::connector::{ConnectError, Connector};

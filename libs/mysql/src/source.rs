@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bloodraven_ports::{CredentialsError, GroupAccess, SecretAge, ServerAddress, SourceError, SourceRead};
-use bloodraven_types::latest::{SourceObservation, SourceSpec};
+use bloodraven_types::source::{SourceObservation, SourceSpec};
 use bloodraven_types::{GroupKey, SiteName};
 use tokio::time::{Instant, timeout};
 

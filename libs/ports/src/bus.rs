@@ -3,9 +3,8 @@
 use std::future::Future;
 
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
-use bloodraven_types::latest::Group;
 use bloodraven_types::run::RunRef;
-use bloodraven_types::{Command, Fact};
+use bloodraven_types::{Command, Fact, Group};
 
 use crate::presence::{Actor, PresenceReply};
 

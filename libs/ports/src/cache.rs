@@ -5,9 +5,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_types::cache::CacheReport;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::TakeoverMethod;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 
 /// The address of a site's cache. The adapter looks up the password from the group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

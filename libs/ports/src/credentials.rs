@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use bloodraven_types::GroupKey;
 use bloodraven_types::group::CredentialsSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupKey};
 use futures::future::BoxFuture;
 use secrecy::{ExposeSecret as _, SecretString};
 

@@ -13,10 +13,11 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
-use bloodraven_types::latest::{RelayLogFiles, SourceObservation, SourceSpec};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
+use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::source::{SourceObservation, SourceSpec};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{ServerUuid, Timestamp};
 

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::SidecarReport;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
 use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, ResourceVersion, SiteName, WriteLease};
 
@@ -121,15 +120,6 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
         group: &GroupAccess,
         site: &SiteSpec,
     ) -> impl Future<Output = Result<SidecarStatus, SidecarError>> + Send;
-
-    /// Reads the sidecar's status together with its report about binary logs.
-    fn report(
-        &self,
-        group: &GroupAccess,
-        site: &SiteSpec,
-    ) -> impl Future<Output = Result<SidecarReport, SidecarError>> + Send {
-        async move { self.status(group, site).await.map(SidecarReport::from) }
-    }
 }
 
 /// A notification that a group's write lease has a new version. It can be late, repeated or missing.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::GroupKey;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupKey};
 
 use crate::allowed_hosts::AllowedHosts;
 

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 
 use bloodraven_types::cache::CacheSiteRole;
 use bloodraven_types::group::DnsUpdateSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::future::BoxFuture;
 use secrecy::SecretString;
 

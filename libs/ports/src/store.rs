@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::future::Future;
 
 use bloodraven_types::cache::DragonflyStatus;
+use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::group::{GroupStatus, SiteStatus};
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::{AnyEventReason, DataProblems, Group};
-use bloodraven_types::{GroupKey, ObjectUid, Outcome, SiteName};
+use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid, Outcome, SiteName};
 
 use crate::lease::LeaseStore;
 
@@ -113,7 +113,7 @@ pub trait GroupStore: LeaseStore {
     fn deployment_holds(&self, group: &Group) -> impl Future<Output = Result<Vec<DeploymentHold>, StoreError>> + Send;
 
     /// Replaces the whole status, conditional on `group`'s version and UID, and returns the object as committed
-    /// (PF-DUR-01). The fields that `status` does not have are those of `group.added_status`.
+    /// (PF-DUR-01).
     fn write_status(
         &self,
         group: &Group,
@@ -159,13 +159,8 @@ pub trait GroupStore: LeaseStore {
     }
 
     /// Emits a Kubernetes Event about the group. Best effort: nothing waits for it (PF-DUR-13).
-    fn emit_event(
-        &self,
-        group: &Group,
-        reason: impl Into<AnyEventReason>,
-        message: &str,
-    ) -> impl Future<Output = ()> + Send {
-        self.emit_with_outcome(group, reason.into(), message, None)
+    fn emit_event(&self, group: &Group, reason: EventReason, message: &str) -> impl Future<Output = ()> + Send {
+        self.emit_with_outcome(group, reason, message, None)
     }
 
     /// Like [`emit_event`](Self::emit_event), with the outcome of the run if it has just completed. The outcome determines whether
@@ -173,7 +168,7 @@ pub trait GroupStore: LeaseStore {
     fn emit_with_outcome(
         &self,
         group: &Group,
-        reason: AnyEventReason,
+        reason: EventReason,
         message: &str,
         outcome: Option<Outcome>,
     ) -> impl Future<Output = ()> + Send;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::archiver;
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
 use bloodraven_types::sql::{BACKUP_PRIVILEGES, RESTORED_SCHEMAS, TABLE_RESTORE_PRIVILEGES};
+use bloodraven_types::{Group, Timestamp};
 
 use crate::facts::Account;
 use crate::finding::{Finding, Severity};

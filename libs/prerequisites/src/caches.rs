@@ -1,8 +1,7 @@
 //! Checks a group's caches, using the status and the pods.
 
-use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CachePhase};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::finding::Finding;
 use crate::group::Objects;

@@ -2,8 +2,7 @@
 
 use bloodraven_failover::encryption::describe_missing_key;
 use bloodraven_failover::names::format_name_list;
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::facts::Server;
 use crate::finding::Finding;

@@ -7,10 +7,9 @@ use std::time::Duration;
 use bloodraven_types::enums::{Check, ConvergenceReason, Severity as Weight, SiteRole};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{HELD_CONDITION, SiteSpec, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
 use crate::external_dns::{ExternalDns, check_sources};
 use crate::facts::Server;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::SiteName;
 use bloodraven_types::enums::SiteRole;
-use bloodraven_types::latest::Group;
 use bloodraven_types::tls::ChannelTls;
+use bloodraven_types::{Group, SiteName};
 
 use crate::facts::Server;
 use crate::finding::Finding;

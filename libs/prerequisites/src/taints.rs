@@ -1,9 +1,8 @@
 //! Checks that the group's own pods tolerate the taint that evicts applications from the nodes of non-primary sites.
 
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::taints::{TAINT_EFFECT, TAINT_VALUE, Toleration, find_toleration, format_taint_key};
+use bloodraven_types::{Group, SiteName};
 
 use crate::finding::Finding;
 

@@ -9,7 +9,7 @@ use bloodraven_kubernetes::{Client, KubernetesStore};
 use bloodraven_ports::{Bus, StoreError};
 use bloodraven_service::SystemClock;
 use bloodraven_service::config::CommonConfig;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use bloodraven_types::preflight::{DryRun, Rights};
 
 use crate::clients::Clients;

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use bloodraven_bus::Connection;
 use bloodraven_kubernetes::{Client, Permission, has_rbac_permission};
-use bloodraven_types::SiteSpec;
 use bloodraven_types::components::{CONTROLLERS, DryRunCheck, Feature};
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{MissingRight, Rights};
+use bloodraven_types::{Group, SiteSpec};
 use serde::{Deserialize, Serialize};
 
 /// How long a controller may take to check its own permissions.

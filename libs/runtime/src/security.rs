@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use bloodraven_kubernetes::{Client, Permission, has_rbac_permission};
 use bloodraven_service::config::CommonConfig;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 /// The problems of a controller's configuration, in general or as they affect one group.
 pub(crate) fn configuration_warnings(config: &CommonConfig, group: Option<&Group>) -> Vec<String> {

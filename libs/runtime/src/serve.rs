@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_bus::{Delivery, Inbox, InboxOptions, Presence};
 use bloodraven_controllers::common::commands::{self, CommandHandler, CommandInput, CommandResult, Route};
 use bloodraven_controllers::common::mailboxes::{Mailboxes, PostResult};
-use bloodraven_messages::latest::{Message, Payload, SubjectFilter};
+use bloodraven_messages::v1::{Message, Payload, SubjectFilter};
 use bloodraven_ports::Actor;
 use bloodraven_service::config::Config;
 use bloodraven_service::metrics::MessageResult;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bloodraven_ports::{AllowedHosts, CredentialsError, GroupAccess, GroupSecrets, SecretAge, SidecarError, Sidecars};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::SidecarReport;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
 use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName, names};
 use bytes::Bytes;
@@ -237,10 +236,6 @@ impl Sidecars for SidecarClient {
     }
 
     async fn status(&self, group: &GroupAccess, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
-        self.request(group, site, Method::GET, STATUS_PATH, Vec::new()).await
-    }
-
-    async fn report(&self, group: &GroupAccess, site: &SiteSpec) -> Result<SidecarReport, SidecarError> {
         self.request(group, site, Method::GET, STATUS_PATH, Vec::new()).await
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_ports::{ConnectionLimit, ConnectionSlot};
-use bloodraven_types::latest::SidecarReport;
 pub use bloodraven_types::lease::{SidecarAnswer as Answer, SidecarRequest as Request};
 use bloodraven_types::{GroupKey, SiteName, names};
 use bytes::Bytes;
@@ -42,9 +41,6 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 pub trait Responder: Clone + Send + Sync + 'static {
     /// Handles one request. `from` is the authenticated site, if a sidecar sent it.
     fn handle(&self, from: Option<SiteName>, request: Request) -> impl Future<Output = Answer> + Send;
-
-    /// Adds what accompanies each status.
-    fn complete_report(&self, _report: &mut SidecarReport) {}
 }
 
 /// Serves requests until the returned future is dropped.
@@ -143,11 +139,7 @@ async fn respond(
                 promise_runs_for_milliseconds: ceil_milliseconds(consented.promise_runs_for),
             },
         ),
-        Answer::Status(status) => {
-            let mut report = SidecarReport::from(status);
-            responder.complete_report(&mut report);
-            response(StatusCode::OK, &report)
-        }
+        Answer::Status(status) => response(StatusCode::OK, &status),
         Answer::Refused(detail) => error_response(StatusCode::CONFLICT, &detail),
     }
 }

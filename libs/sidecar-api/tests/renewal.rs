@@ -30,6 +30,9 @@ impl Responder for HealthySidecar {
             problems: Vec::new(),
             certificate_end: None,
             saved_tail: None,
+            binary_logs: None,
+            unfenced_shutdown: None,
+            needed_key: None,
         })
     }
 }

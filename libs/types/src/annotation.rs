@@ -75,7 +75,7 @@ pub const RECLONE_SITE: &str = "bloodraven.shipstream.io/reclone-site";
 /// Set by the topology manager: `following:<generation>` while the group is a standby, and `cut-over:<generation>` afterwards.
 /// It keeps the group read-only if `spec.source` is removed, and writable if that is left in place.
 pub const STANDBY: &str = "bloodraven.shipstream.io/standby";
-/// Requests a cutover: a [`CutoverRequest`](crate::latest::CutoverRequest) as JSON. Removing it withdraws the request.
+/// Requests a cutover: a [`CutoverRequest`](crate::source::CutoverRequest) as JSON. Removing it withdraws the request.
 pub const CUTOVER: &str = "bloodraven.shipstream.io/cutover";
 /// Requests the dry run of a cutover, in the same format. The result appears in `status.source.cutoverDryRun`.
 pub const CUTOVER_DRY_RUN: &str = "bloodraven.shipstream.io/cutover-dry-run";

@@ -16,7 +16,6 @@ pub const RESTORE_CLAIM_HOLDER: &str = "bloodraven-backup";
 /// The state of the group's backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupStatus {
     /// The contents of the bucket.
     #[serde(default)]
@@ -32,7 +31,6 @@ pub struct BackupStatus {
 /// The contents of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ArchiveStatus {
     /// The bucket and the prefix.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -71,7 +69,6 @@ pub struct ArchiveStatus {
 
 /// The kinds of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum OperationKind {
     /// A base backup.
     Backup,
@@ -87,7 +84,6 @@ pub enum OperationKind {
 
 /// The progress of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum OperationPhase {
     /// The operation is accepted. It continues after an interruption.
     Running,
@@ -100,7 +96,6 @@ pub enum OperationPhase {
 /// A backup, a verification, a restore or a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Operation {
     /// The kind of operation.
     pub kind: OperationKind,
@@ -137,7 +132,6 @@ pub struct Operation {
 /// A request for a restore or a dry run. Without `time`, `beforeGtid` and `backup`, it means the latest state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RestoreRequest {
     /// Distinguishes this request from the previous one.
     pub id: String,
@@ -185,7 +179,6 @@ pub struct RestoreRequest {
 /// The result that a restore must reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RestorePlan {
     /// The base backup.
     pub backup: String,
@@ -217,7 +210,6 @@ pub struct RestorePlan {
 /// A DDL statement or a large transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NotableTransaction {
     /// Its GTID.
     pub gtid: String,

@@ -45,7 +45,6 @@ pub struct CacheObservation {
 
 /// An observation, with additional information about the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CacheReport {
     /// The server's replication state.
     pub observation: CacheObservation,
@@ -91,7 +90,6 @@ impl Deref for CacheReport {
 /// Asks whether the cache can move with a planned failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CacheInquiry {
     /// The group's namespace.
     pub namespace: String,
@@ -126,7 +124,6 @@ impl CacheInquiry {
 /// Why the cache cannot move with a planned failover now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CacheObstacle {
     /// What the failover should do about it.
     pub kind: CacheObstacleKind,
@@ -136,7 +133,6 @@ pub struct CacheObstacle {
 
 /// The kinds of [`CacheObstacle`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CacheObstacleKind {
     /// The obstacle is expected to clear soon, so the failover waits before fencing.
     Temporary,
@@ -401,7 +397,6 @@ pub struct CacheSiteStatus {
 
 /// Why a cache's data is stale (`status.dragonfly.sites[].staleReason`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum StaleReason {
     /// Another cache has become the master. This cache is made its replica, and its data is discarded.
     Superseded,

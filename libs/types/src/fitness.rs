@@ -7,7 +7,6 @@ use crate::time::Timestamp;
 
 /// A job that a failover or a repair can give to a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum SiteJob {
     /// The primary that a planned failover demotes.
     Source,
@@ -24,7 +23,6 @@ pub enum SiteJob {
 /// The evidence that a server has the data that no GTID set shows, such as rows that predate GTIDs. Later values are
 /// stronger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum FullCopy {
     /// The server was in the group while the primary had no tables, or is a clone of such a server.
     Replicated,
@@ -35,7 +33,6 @@ pub enum FullCopy {
 /// One problem of a site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SiteProblem {
     /// The kind of problem, in CamelCase. Later releases may add codes.
     pub code: String,

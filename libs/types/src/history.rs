@@ -14,7 +14,6 @@ const OMITTED_PHASES: &str = "Retrying";
 
 /// The kind of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum RunKind {
     /// A planned failover.
     Planned,
@@ -25,7 +24,6 @@ pub enum RunKind {
 /// The summary of a planned or an emergency failover. Its times are from the status writer's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RunSummary {
     /// The run's ID.
     #[serde(rename = "runID")]
@@ -131,7 +129,6 @@ impl RunSummary {
 /// The summary of a rewind, a clone or a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct OperationSummary {
     /// `Rewind`, `AutomaticClone`, `Reclone` or `Restore`.
     // A string, so that this release can read the kinds of later ones.

@@ -11,7 +11,6 @@ use crate::time::Timestamp;
 
 /// The snapshot of a server's settings that the controllers, `prepare` and `doctor` check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServerSettings {
     /// Global system variables by name. A variable that the server does not have is absent.
     pub variables: BTreeMap<String, String>,
@@ -46,7 +45,6 @@ pub struct ServerSettings {
 
 /// The application tables of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TableInventory {
     /// The InnoDB tables, as `schema.table` in the server's file name encoding.
     pub innodb: BTreeSet<String>,
@@ -68,7 +66,6 @@ pub struct TableInventory {
 
 /// The configuration of one replication channel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChannelSettings {
     /// The channel's name. Empty for the default channel.
     pub name: String,
@@ -103,7 +100,6 @@ pub struct ChannelSettings {
 
 /// The commits that are in progress on a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CommitActivity {
     /// `gtid_executed`, read after the sessions were listed.
     pub gtid_executed: String,
@@ -120,7 +116,6 @@ pub struct CommitActivity {
 
 /// A session whose commit has not returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WaitingCommit {
     /// The connection id.
     pub session: u64,
@@ -130,7 +125,6 @@ pub struct WaitingCommit {
 
 /// The reason why a commit waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CommitWait {
     /// Too few replicas have acknowledged the commit.
     Acknowledgement,

@@ -15,6 +15,8 @@ use std::time::Duration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::binary_logs::BinaryLogReport;
+use crate::encryption::NeededKey;
 use crate::ids::{ObjectUid, ResourceVersion, ServerUuid, SiteName};
 use crate::rejoin::SavedTail;
 use crate::time::Timestamp;
@@ -152,6 +154,25 @@ pub struct SidecarStatus {
     /// The latest tail that the sidecar has saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_tail: Option<SavedTail>,
+    /// The state of the binary logs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binary_logs: Option<BinaryLogReport>,
+    /// Present until the server is writable or a replica again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfenced_shutdown: Option<UnfencedShutdown>,
+    /// Present if the server's keyring is built from a Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needed_key: Option<NeededKey>,
+}
+
+/// A shutdown of a writable semi-sync primary. It confirms the commits that wait for an acknowledgement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UnfencedShutdown {
+    /// The last transaction in the binary logs, as a GTID set. Absent while the server can still commit, and if the sidecar cannot
+    /// read the logs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_gtid: Option<String>,
 }
 
 /// A request to a sidecar from another sidecar, a controller or an administrator.
@@ -177,7 +198,7 @@ pub enum SidecarRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "a box would break programs that match the variant"
+    reason = "an answer is built once for each request, and never stored"
 )]
 pub enum SidecarAnswer {
     /// A promise, already persisted to disk.
@@ -212,10 +233,6 @@ impl fmt::Display for LeaseEpoch {
         self.0.fmt(f)
     }
 }
-
-/// The name of [`MonotonicTime`] in the first release.
-#[deprecated(note = "renamed to MonotonicTime")]
-pub type Moment = MonotonicTime;
 
 impl MonotonicTime {
     /// The time at the given offset from the clock's start.
@@ -255,12 +272,6 @@ impl LeaseDuration {
     /// `duration` rounded down to whole seconds, and raised to [`Self::FLOOR`] if necessary.
     pub fn from_duration(duration: Duration) -> Self {
         Self::seconds(u32::try_from(duration.as_secs()).unwrap_or(u32::MAX))
-    }
-
-    /// The name of [`LeaseDuration::from_duration`] in the first release.
-    #[deprecated(note = "renamed to from_duration")]
-    pub fn from_span(span: Duration) -> Self {
-        Self::from_duration(span)
     }
 
     /// In whole seconds.

@@ -8,11 +8,15 @@
 
 pub mod annotation;
 pub mod backup;
+pub mod binary_logs;
 pub mod bounds;
 pub mod cache;
+pub mod cache_snapshot;
 pub mod command;
 pub mod components;
+pub mod data_problems;
 pub mod emergency;
+pub mod encryption;
 pub mod enums;
 pub mod fact;
 pub mod fitness;
@@ -22,7 +26,6 @@ pub mod history;
 pub mod hold;
 pub mod ids;
 pub mod inspection;
-pub mod latest;
 pub mod leader;
 pub mod lease;
 pub mod lineage;
@@ -35,12 +38,14 @@ pub mod reassert;
 pub mod reclone;
 pub mod record;
 pub mod rejoin;
+pub mod relay_log;
 pub mod requirements;
 pub mod restore;
 pub mod run;
 pub mod runbook;
 pub mod schedule;
 pub mod scheduled_failover;
+pub mod source;
 pub mod sql;
 pub mod taints;
 pub mod text;
@@ -48,14 +53,9 @@ pub mod time;
 pub mod time_input;
 pub mod tls;
 
-/// The former name of [`enums`].
-#[deprecated(note = "renamed to `enums`")]
-pub mod words {
-    pub use crate::enums::*;
-}
-
 pub use command::Command;
 pub use emergency::EmergencyFailover;
+pub use enums::{EventReason, Outcome, Phase, Reason, SiteRole, SiteState, StepState, WaitReason, Warning};
 pub use fact::Fact;
 pub use group::{Group, GroupSpec, GroupStatus, SiteSpec};
 pub use ids::{Epoch, GroupKey, ObjectUid, ResourceVersion, Revision, RunId, ServerUuid, SiteName};
@@ -67,7 +67,3 @@ pub use reclone::{Reclone, RecloneRequest};
 pub use record::PlannedFailover;
 pub use run::RunRef;
 pub use time::{ConfigDuration, Timestamp};
-#[expect(deprecated, reason = "the names of the first release keep working")]
-pub use {lease::Moment, time::Span};
-
-pub use enums::{EventReason, Outcome, Phase, Reason, SiteRole, SiteState, StepState, WaitReason, Warning};

@@ -8,7 +8,6 @@ use crate::ids::{ServerUuid, SiteName};
 /// One promotion. The group's history continues from this GTID set with the transactions of this server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct LineageEntry {
     /// The promoted site.
     pub site: SiteName,

@@ -76,6 +76,8 @@ mod tests {
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
                 credentials: None,
+                binary_logs: None,
+                source: None,
             },
             status: GroupStatus::default(),
             holds: Vec::new(),

@@ -77,7 +77,6 @@ pub struct PlannedFailover {
 /// A run's write outage, measured on the status writer's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RecordedOutage {
     /// When the outage began, in milliseconds since the Unix epoch.
     pub start_unix_milliseconds: i64,

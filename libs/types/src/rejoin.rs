@@ -9,7 +9,6 @@ use crate::time::Timestamp;
 /// With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
 /// provably never acknowledged. The default is `Manual`, which discards nothing without a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum RejoinPolicy {
     /// Data is discarded only at an administrator's request.
     Manual,
@@ -20,7 +19,6 @@ pub enum RejoinPolicy {
 /// A copy of the last transactions of a former primary, which its successor lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SavedTail {
     /// The emergency failover that replaced the primary.
     #[serde(rename = "runID")]

@@ -10,7 +10,6 @@ use crate::tls::ChannelTls;
 /// The replacement of all sites' data. It is recorded before any data is discarded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Restore {
     /// A server has the restored data only if it has the GTID `<marker>:1`.
     pub marker: ServerUuid,
@@ -36,7 +35,6 @@ pub struct Restore {
 /// A site that gets the restored data after writes have resumed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct DeferredSite {
     /// The site.
     pub site: SiteName,
@@ -48,7 +46,6 @@ pub struct DeferredSite {
 /// The replication settings of a site, which a clone discards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SavedChannel {
     /// The replica.
     pub site: SiteName,

@@ -29,11 +29,15 @@ pub enum Section {
     CertificateEnds,
     /// A controller has no leader.
     WithoutLeader,
+    /// A volume is filling up with binary logs that are still needed.
+    BinaryLogsAtRisk,
+    /// A standby does not replicate from its source.
+    SourceNotFollowed,
 }
 
 impl Section {
     /// Every section.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::GroupWithoutWriter,
         Self::GroupWithTwoWriters,
         Self::FailoverNeedsHuman,
@@ -46,6 +50,8 @@ impl Section {
         Self::SidecarNotReady,
         Self::CertificateEnds,
         Self::WithoutLeader,
+        Self::BinaryLogsAtRisk,
+        Self::SourceNotFollowed,
     ];
 
     /// The link to the section, as used in the alerts.
@@ -63,6 +69,8 @@ impl Section {
             Self::SidecarNotReady => "k8s/runbook.md#mysqlsidecarnotready",
             Self::CertificateEnds => "k8s/runbook.md#bloodravencertificateends",
             Self::WithoutLeader => "k8s/runbook.md#bloodravenwithoutleader",
+            Self::BinaryLogsAtRisk => "k8s/runbook.md#mysqlbinarylogsatrisk",
+            Self::SourceNotFollowed => "k8s/runbook.md#mysqlsourcenotfollowed",
         }
     }
 
@@ -80,7 +88,9 @@ impl Section {
             EventReason::PlannedFailoverStatusStalled => Some(Self::FailoverStuck),
             EventReason::FailoverExecuted => Some(Self::FailedOver),
             EventReason::DataLossDetected => Some(Self::SiteHasParted),
-            EventReason::RecloneNeeded => Some(Self::SiteNeedsReclone),
+            EventReason::RecloneNeeded | EventReason::NeededBinaryLogsPurged => Some(Self::SiteNeedsReclone),
+            EventReason::BinaryLogsAtRisk => Some(Self::BinaryLogsAtRisk),
+            EventReason::SourceNotFollowed => Some(Self::SourceNotFollowed),
             EventReason::SidecarNotReady => Some(Self::SidecarNotReady),
             EventReason::SidecarCertificateEnds => Some(Self::CertificateEnds),
             EventReason::PlannedFailoverStalledManagerAbsent => Some(Self::WithoutLeader),
@@ -120,8 +130,24 @@ impl Section {
             | EventReason::RecloneRequested
             | EventReason::RecloneRejected
             | EventReason::RecloneFailed
-            | EventReason::EventsDisabled => None,
+            | EventReason::EventsDisabled
+            | EventReason::DragonflyUpgradeDeferred
+            | EventReason::DragonflyUpgradeStarted
+            | EventReason::DragonflyUpgradeCompleted
+            | EventReason::HeadChanged
+            | EventReason::SourceFollowed
+            | EventReason::CutoverSucceeded
+            | EventReason::EncryptionKeyMissing
+            | EventReason::DragonflyUpgradeFailed
+            | EventReason::CutoverFailed => None,
         }
+    }
+}
+
+impl EventReason {
+    /// The link to the runbook's section for a warning. `None` if no alert covers the state that the Event reports.
+    pub fn runbook_link(self) -> Option<&'static str> {
+        Section::of_event(self).map(Section::link)
     }
 }
 
@@ -141,7 +167,7 @@ mod tests {
         for section in Section::ALL {
             assert!(headings.iter().any(|link| link == section.link()), "{section:?}");
         }
-        for reason in crate::latest::AnyEventReason::all() {
+        for reason in EventReason::ALL {
             let is_valid = |link: &str| reason.is_warning() && headings.iter().any(|heading| heading == link);
             assert!(reason.runbook_link().is_none_or(is_valid), "{reason}");
         }

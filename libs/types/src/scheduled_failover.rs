@@ -10,7 +10,6 @@ use crate::{ConfigDuration, SiteName, Timestamp};
 /// A planned failover to request at a later time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ScheduledFailover {
     /// When to request the failover.
     pub time: Timestamp,
@@ -30,7 +29,6 @@ pub struct ScheduledFailover {
 
 /// An invalid schedule. The message appears in an Event.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ScheduleError {
     /// The value is longer than [`LONGEST_VALUE`].
     #[error("the value is longer than {LONGEST_VALUE} bytes")]

@@ -15,7 +15,6 @@ pub fn format_taint_key(group_name: &str) -> String {
 /// An entry of a pod's `spec.tolerations`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Toleration {
     key: String,
     operator: String,

@@ -34,10 +34,6 @@ pub struct ParseDurationError {
     problem: &'static str,
 }
 
-/// The former name of [`ParseDurationError`].
-#[deprecated(note = "use `ParseDurationError`")]
-pub type ParseSpanError = ParseDurationError;
-
 impl Timestamp {
     /// Wraps a jiff timestamp.
     pub const fn new(moment: jiff::Timestamp) -> Self {
@@ -138,10 +134,6 @@ impl JsonSchema for Timestamp {
         json_schema!({ "type": "string", "format": "date-time" })
     }
 }
-
-/// The name of [`ConfigDuration`] in the first release.
-#[deprecated(note = "renamed to ConfigDuration")]
-pub type Span = ConfigDuration;
 
 impl ConfigDuration {
     /// Wraps a duration.

@@ -13,7 +13,7 @@ use bloodraven_failover::restore::{is_replacing_data, unfinished};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::Received;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 

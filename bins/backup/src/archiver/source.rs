@@ -7,9 +7,8 @@ use bloodraven_archive::{Cause, Commit, Entry};
 use bloodraven_bucket::{Bucket, BucketError};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::{Received, TransactionStream};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
+use bloodraven_types::{Group, SiteName};
 use tokio::time::timeout;
 
 use crate::clients::Clients;

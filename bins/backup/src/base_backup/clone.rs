@@ -11,11 +11,10 @@ use bloodraven_failover::restore::is_replacing_data;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, Host};
 use bloodraven_ports::ServerAddress;
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::TlsMode;
+use bloodraven_types::{Group, SiteName};
 use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -19,10 +19,9 @@ use bloodraven_failover::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::backup::{RestorePlan, RestoreRequest};
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ConfigDuration, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, Timestamp};
 use futures::TryStreamExt as _;
 use tokio::time::{Instant, sleep};
 

@@ -53,13 +53,15 @@ pub(super) async fn list(
 }
 
 pub(super) fn describe(planned: &Planned, entry: u64, notable: Notable) -> NotableTransaction {
-    let mut listed = NotableTransaction::default();
-    // A base backup can be ahead of the journal, and a break can reuse GTIDs.
-    listed.restored = planned.plan.expected.contains(&notable.commit.gtid)
-        && (entry <= planned.plan.final_entry || notable.commit.time <= planned.plan.backup.time);
-    (listed.gtid, listed.time) = (notable.commit.gtid.to_string(), format!("{:.6}", notable.commit.time));
-    (listed.bytes, listed.summary) = (notable.bytes, notable.summary);
-    listed
+    NotableTransaction {
+        // A base backup can be ahead of the journal, and a break can reuse GTIDs.
+        restored: planned.plan.expected.contains(&notable.commit.gtid)
+            && (entry <= planned.plan.final_entry || notable.commit.time <= planned.plan.backup.time),
+        gtid: notable.commit.gtid.to_string(),
+        time: format!("{:.6}", notable.commit.time),
+        bytes: notable.bytes,
+        summary: notable.summary,
+    }
 }
 
 /// The first statements about accounts that follow the point on its timeline.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use bloodraven_messages::latest;
+use bloodraven_messages::v1;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Generated;
 
@@ -16,12 +16,12 @@ use crate::{charts, components};
 pub(crate) fn schema(workspace: &Workspace, options: &Generated) -> anyhow::Result<()> {
     parts::check(workspace)?;
     let mut files = Files::new();
-    for (name, schema) in latest::schemas() {
+    for (name, schema) in v1::schemas() {
         let text = serde_json::to_string_pretty(&schema).with_context(|| format!("writing schema {name}"))?;
         files.insert(PathBuf::from("schemas").join(name), text + "\n");
     }
-    files.insert("schemas/asyncapi.yaml".into(), latest::asyncapi());
-    files.insert("k8s/nats/permissions.conf".into(), latest::nats_permissions());
+    files.insert("schemas/asyncapi.yaml".into(), v1::asyncapi());
+    files.insert("k8s/nats/permissions.conf".into(), v1::nats_permissions());
     files.extend(components::generate_files());
     charts::add_copies_of_generated(&mut files);
     files.extend(charts::copy_handwritten(workspace)?);

@@ -4,9 +4,9 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result, bail};
 use bloodraven_archive::{Point, check_request, running_operation};
+use bloodraven_types::Group;
 use bloodraven_types::annotation::RESTORE_DRY_RUN;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest};
-use bloodraven_types::latest::Group;
 
 use super::session::{POLL_INTERVAL, Session, Stop, new_id};
 use crate::api::Server;
@@ -124,8 +124,10 @@ const fn restore_kind(options: &Restore) -> OperationKind {
 }
 
 fn build_request(options: &Restore) -> RestoreRequest {
-    let mut request = RestoreRequest::default();
-    request.time = options.time.map(|time| time.to_string());
+    let mut request = RestoreRequest {
+        time: options.time.map(|time| time.to_string()),
+        ..RestoreRequest::default()
+    };
     request.before_gtid.clone_from(&options.before);
     request.backup.clone_from(&options.backup);
     request.from.clone_from(&options.from);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use bloodraven_archive::running_operation;
+use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::escape_controls;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -342,7 +342,7 @@ async fn read(server: &Server, name: &str, limit: Duration) -> Result<Group> {
     let (start, mut has_warned) = (Instant::now(), false);
     loop {
         match with_timeout(server.get_raw_group(name)).await {
-            Ok(Some(stored)) => return Ok(bloodraven_crd::latest::read(stored)?),
+            Ok(Some(stored)) => return Ok(bloodraven_crd::read(stored)?),
             Ok(None) => bail!(server.missing_group_message(name).await),
             Err(error) if start.elapsed() >= limit => return Err(error),
             Err(_) if has_warned => {}

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use bloodraven_archive::{RequestStep, next_request_step};
+use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::latest::Group;
 use clap::Parser as _;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -34,7 +34,7 @@ struct State {
 
 impl State {
     fn group(&self) -> Group {
-        bloodraven_crd::latest::read(self.stored.clone()).unwrap()
+        bloodraven_crd::read(self.stored.clone()).unwrap()
     }
 
     fn bump_version(&mut self) {
@@ -50,7 +50,7 @@ impl State {
     }
 
     fn record(&mut self, operation: Operation) {
-        let mut backup = self.group().base.status.backup.unwrap();
+        let mut backup = self.group().status.backup.unwrap();
         backup.record(operation);
         self.stored["status"]["backup"] = json!(backup);
         self.bump_version();

@@ -14,9 +14,8 @@ use bloodraven_failover::{durability, fitness, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, EMERGENCY_WITHOUT_LEASE};
 use bloodraven_types::enums::{Durability, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, SiteName, SiteRole, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, SiteState};
 use serde_json::{Value, json};
 
 use crate::api::Server;

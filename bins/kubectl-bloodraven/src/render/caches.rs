@@ -1,7 +1,7 @@
 //! The caches of a group.
 
+use bloodraven_types::Group;
 use bloodraven_types::cache::CacheSiteStatus;
-use bloodraven_types::latest::Group;
 
 use super::columns::table;
 use super::formatting::or_placeholder;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_types::group::CACHE_READY_CONDITION;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, PlannedFailover, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, PlannedFailover, Timestamp};
 
 use super::caches::cache_problem;
 use super::columns::fields;

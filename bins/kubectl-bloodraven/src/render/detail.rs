@@ -1,10 +1,9 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
 use bloodraven_failover::fitness::{self, code};
-use bloodraven_types::Timestamp;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
+use bloodraven_types::{Group, Timestamp};
 
 use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};

@@ -3,9 +3,8 @@
 use bloodraven_failover::emergency::describe_unpromotable;
 use bloodraven_failover::status::run_history::is_false_alarm;
 use bloodraven_types::emergency::CandidateStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, Timestamp};
 
 use super::columns::fields;
 use super::formatting::{ago, duration_between, or_placeholder};

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bloodraven_types::latest::{Group, KeyNumber};
+use bloodraven_types::Group;
+use bloodraven_types::encryption::KeyNumber;
 
 /// One row for each key, and one for each kind of problem with the Secret.
 pub(super) fn key_rows(group: &Group) -> Vec<(&'static str, String)> {
-    let sites = &group.added_status.encryption;
+    let sites = &group.status.encryption;
     let mut keys: BTreeMap<KeyNumber, Vec<String>> = BTreeMap::new();
     for (site, needed) in sites {
         keys.entry(needed.key).or_default().push(if needed.incomplete {

@@ -2,8 +2,7 @@
 
 use bloodraven_failover::status::run_history::is_false_alarm;
 use bloodraven_types::enums::SiteState;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, Outcome, PlannedFailover, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, Outcome, PlannedFailover, Timestamp};
 
 use super::columns::table;
 use super::formatting::{PLACEHOLDER, age, ago, or_placeholder};

@@ -22,8 +22,7 @@ pub(crate) mod staleness;
 mod timeline;
 mod waterfall;
 
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 pub(crate) use caches::cache_problem;
 pub(crate) use detail::detail;

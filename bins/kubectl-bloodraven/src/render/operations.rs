@@ -1,8 +1,7 @@
 //! Renders the history of rewinds, clones and restores.
 
 use bloodraven_failover::status::operations::{MAX_OPERATIONS, latest_operations};
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 use serde::Serialize;
 
 use super::columns::table;

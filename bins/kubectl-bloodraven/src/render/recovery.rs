@@ -1,11 +1,10 @@
 //! Renders sites that are not replicating from the primary, with the next step for each.
 
 use bloodraven_failover::restore::deferred;
-use bloodraven_types::Timestamp;
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
+use bloodraven_types::{Group, Timestamp};
 
 use super::formatting::{ago, or_placeholder};
 use super::report::Report;

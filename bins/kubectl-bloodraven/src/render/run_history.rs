@@ -1,6 +1,6 @@
 //! Renders bus messages: the list of a group's runs, or the history of one run.
 
-use bloodraven_messages::latest::{Message, Payload};
+use bloodraven_messages::v1::{Message, Payload};
 use bloodraven_types::{RunId, Timestamp};
 use serde_json::Value;
 

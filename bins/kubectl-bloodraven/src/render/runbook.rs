@@ -6,9 +6,8 @@ use bloodraven_failover::standby;
 use bloodraven_prerequisites::expires_soon;
 use bloodraven_types::enums::{ConvergenceReason, Outcome, Phase, RecoveryState, WaitReason};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{SiteState, Timestamp};
+use bloodraven_types::{Group, SiteState, Timestamp};
 
 use crate::ending::RunResult;
 
@@ -121,7 +120,7 @@ mod tests {
     }
 
     fn headings(stored: Value, seen: KnownFacts) -> Vec<String> {
-        let links = sections(&bloodraven_crd::latest::read(stored).unwrap(), seen, now());
+        let links = sections(&bloodraven_crd::read(stored).unwrap(), seen, now());
         let heading = |link: &str| link.split_once('#').unwrap().1.to_owned();
         links.into_iter().map(heading).collect()
     }

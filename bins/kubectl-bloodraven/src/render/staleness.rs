@@ -8,8 +8,7 @@ use bloodraven_failover::status::history;
 use bloodraven_failover::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
 use bloodraven_failover::view::primary;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteState, Timestamp};
+use bloodraven_types::{Group, SiteState, Timestamp};
 
 use super::formatting::ago;
 use super::report::Report;

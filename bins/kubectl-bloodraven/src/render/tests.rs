@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_messages::latest::Message;
+use bloodraven_messages::v1::Message;
 use bloodraven_types::fact::{Fact, Fenced, Requested};
 use bloodraven_types::run::RunRef;
 use bloodraven_types::{Revision, Timestamp};

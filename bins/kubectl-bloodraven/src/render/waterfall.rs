@@ -5,10 +5,9 @@ use std::time::Duration;
 use bloodraven_failover::status::run_history::latest_runs;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::{RunKind, RunSummary};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::RecordedOutage;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Outcome, RunId, Timestamp};
+use bloodraven_types::{Group, Outcome, RunId, Timestamp};
 use serde::Serialize;
 
 use super::columns::{columns, table};

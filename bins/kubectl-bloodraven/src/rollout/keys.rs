@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use bloodraven_failover::encryption;
 use bloodraven_mysql::keyring::SecretKeys;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 
@@ -42,7 +42,7 @@ pub(super) fn compare(group: &Group, members: &mut [Member], secrets: &Secrets) 
     let mut wait = None;
     let servers = members.iter_mut().filter(|member| member.workload == Workload::Mysql);
     for member in servers.filter(|member| !is_left_out(group, &member.site)) {
-        let (site, reported) = (&member.site, group.added_status.encryption.get(member.site.as_str()));
+        let (site, reported) = (&member.site, group.status.encryption.get(member.site.as_str()));
         let key = member.key.max(encryption::current_key(group, site));
         let Some((name, secret)) = member.key_secret.as_ref().and_then(|name| secrets.get_key_value(name)) else {
             if key.is_some() {

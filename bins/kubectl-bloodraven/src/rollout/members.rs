@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context, anyhow};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::{Group, KeyNumber};
+use bloodraven_types::encryption::KeyNumber;
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
+use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Preconditions};

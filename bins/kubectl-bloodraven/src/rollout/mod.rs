@@ -18,8 +18,7 @@ use bloodraven_failover::cache_topology::vacate_request;
 use bloodraven_failover::encryption::rotation_mark;
 use bloodraven_failover::ownership::claimant::Claimant;
 use bloodraven_types::annotation::{ROTATING_KEYRING, VACATE_CACHE};
-use bloodraven_types::latest::{AddedEventReason, Group};
-use bloodraven_types::{ConfigDuration, SiteName, SiteState};
+use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState};
 
 use self::cache_upgrade::Outcome;
 use self::members::{Member, Workload};
@@ -96,13 +95,7 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
             Step::Wait(reason) => Some(reason.clone()),
             Step::Defer(reason) => {
                 if *reason != last_reason {
-                    emit_event(
-                        server,
-                        &snapshot.group,
-                        AddedEventReason::DragonflyUpgradeDeferred,
-                        reason,
-                    )
-                    .await;
+                    emit_event(server, &snapshot.group, EventReason::DragonflyUpgradeDeferred, reason).await;
                 }
                 Some(reason.clone())
             }
@@ -224,7 +217,7 @@ fn claimant(kind: Kind, site: Option<SiteName>) -> Claimant {
 }
 
 /// An Event only informs, so the rollout continues without it.
-async fn emit_event(server: &Server, group: &Group, reason: AddedEventReason, message: &str) {
+async fn emit_event(server: &Server, group: &Group, reason: EventReason, message: &str) {
     if let Err(error) = server.emit_event(group, reason, message).await {
         eprintln!("warning: the Event {} was not created: {error}", reason.as_str());
     }

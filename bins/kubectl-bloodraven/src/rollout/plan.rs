@@ -14,8 +14,7 @@ use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
 use super::members::{Member, SETTINGS_REJECTION, Workload};
 use crate::request::no_candidate_message;

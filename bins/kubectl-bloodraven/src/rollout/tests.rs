@@ -11,9 +11,8 @@ use bloodraven_types::cache::{CachePhase, CacheSiteStatus, DragonflyStatus};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{FailoverRecord, SiteStatus};
 use bloodraven_types::hold::StandingHold;
-use bloodraven_types::latest::Group;
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Finds the CA that signs a group's sidecar certificates, which must be the one that its controllers trust.
 
 use anyhow::{Context, bail};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::certificate_secrets::{SecretLocation, entry};

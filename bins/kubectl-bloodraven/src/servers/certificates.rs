@@ -10,8 +10,7 @@ mod signing;
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use bloodraven_types::latest::Group;
-use bloodraven_types::names;
+use bloodraven_types::{Group, names};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams, TypeMeta};

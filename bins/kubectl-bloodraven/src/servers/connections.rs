@@ -9,10 +9,9 @@ use bloodraven_ports::{Password, ServerAddress};
 use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
 };
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::query;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::args::Access;
 use super::client::{Client, Refusal, Target};

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use bloodraven_mysql::keyring::LogFile;
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use k8s_openapi::api::core::v1;
 use kube::Api;
 use kube::api::{AttachParams, ListParams};

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use anyhow::{anyhow, bail};
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use bloodraven_prerequisites::{AccountSpec, Role};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use bloodraven_types::tls::TlsMode;
 use k8s_openapi::ByteString;

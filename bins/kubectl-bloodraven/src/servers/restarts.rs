@@ -2,8 +2,8 @@
 
 use bloodraven_failover::durability;
 use bloodraven_prerequisites::Finding;
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::pods::is_mysql_pod;
 use kube::ResourceExt as _;
 use kube::api::ListParams;

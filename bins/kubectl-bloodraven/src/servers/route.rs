@@ -5,9 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 use futures::future::try_join_all;
 use tokio::net::TcpStream;
 

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 use tokio::time::{sleep, timeout};
 
 use self::script::Statement;

@@ -8,9 +8,9 @@ use bloodraven_failover::standby::{self, series};
 use bloodraven_mysql::{Administrator, ClientTls, MysqlOptions};
 use bloodraven_ports::{Password, ServerAddress};
 use bloodraven_prerequisites::Finding;
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::{Group, SourceSpec, SourceState};
 use bloodraven_types::names::CREDENTIALS_LABEL;
+use bloodraven_types::source::{SourceSpec, SourceState};
+use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::core::v1::Secret;
 
 use super::accounts::SYSTEM_USERS;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use bloodraven_failover::{fitness, standby};
 use bloodraven_types::annotation::{CUTOVER, CUTOVER_DRY_RUN};
-use bloodraven_types::latest::{Cutover as Progress, CutoverRequest, CutoverState, Group};
-use bloodraven_types::{ConfigDuration, SiteState};
+use bloodraven_types::source::{Cutover as Progress, CutoverRequest, CutoverState};
+use bloodraven_types::{ConfigDuration, Group, SiteState};
 
 use super::{handover, wait_for};
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
@@ -27,7 +27,7 @@ pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Cutover) -
     }
     let group = server.group(&options.group).await?;
     if !standby::is_standby(&group) {
-        let was_cut_over = group.added_status.source.is_some() && !options.cancel;
+        let was_cut_over = group.status.source.is_some() && !options.cancel;
         let message = format!(
             "{} is not a standby{}",
             group.key,
@@ -52,8 +52,10 @@ pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Cutover) -
 }
 
 pub(super) fn new_request(group: &Group, options: &Cutover) -> anyhow::Result<CutoverRequest> {
-    let mut request = CutoverRequest::default();
-    request.id = format!("{:016x}", getrandom::u64().context("generating the request's ID")?);
+    let mut request = CutoverRequest {
+        id: format!("{:016x}", getrandom::u64().context("generating the request's ID")?),
+        ..CutoverRequest::default()
+    };
     (request.generation, request.time) = (standby::next_generation(group), Some(crate::clock::now()));
     (request.timeout, request.accept_loss) = (Some(ConfigDuration::new(options.timeout)), options.accept_loss);
     Ok(request)
@@ -114,7 +116,7 @@ async fn dry_run(server: &Server, group: &Group, request: &CutoverRequest) -> an
     let (verb, code) = match answer.state {
         CutoverState::Succeeded => ("succeed now", exit::SUCCESS),
         CutoverState::Waiting => ("wait", exit::UNFINISHED),
-        CutoverState::Failed | _ => ("be refused", exit::NOT_STARTED),
+        CutoverState::Failed => ("be refused", exit::NOT_STARTED),
     };
     println!("a cutover of {} would {verb}: {}", group.key, answer.message);
     Ok(code)
@@ -136,7 +138,7 @@ pub(super) async fn follow(
         + RESPONSE_TIMEOUT;
     let value = request.to_string();
     let result = wait_for(server, name, limit, |group| {
-        let status = group.added_status.source.as_deref();
+        let status = group.status.source.as_deref();
         let cutover = status
             .and_then(|status| status.cutover.as_ref())
             .filter(|cutover| cutover.id == request.id);
@@ -172,7 +174,7 @@ pub(super) async fn follow(
             );
             Ok(exit::SUCCESS)
         }
-        CutoverState::Failed | _ => Ok(report_error(
+        CutoverState::Failed => Ok(report_error(
             exit::NOT_STARTED,
             &format!("cutover failed, and the group is still a standby: {}", cutover.message),
         )),

@@ -14,9 +14,10 @@ use std::time::Instant;
 use anyhow::{Context as _, bail, ensure};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::standby::{self, series};
+use bloodraven_types::Group;
 use bloodraven_types::annotation::CUTOVER;
-use bloodraven_types::latest::{CutoverRequest, CutoverState, Group, SourceSpec, SourceState};
 use bloodraven_types::names::CREDENTIALS_LABEL;
+use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};
 use serde_json::json;
 
 use super::cutover::{self, MAX_ATTEMPTS, RESPONSE_TIMEOUT};
@@ -174,7 +175,7 @@ async fn point_at(server: &Server, name: &str, spec: &serde_json::Value) -> anyh
 
 /// Whether the server that a standby last saw at its source's address is a site of `other`. `None` if it has seen none.
 fn follows(standby: &Group, other: &Group) -> Option<bool> {
-    let seen = standby.added_status.source.as_ref()?.server_uuid?;
+    let seen = standby.status.source.as_ref()?.server_uuid?;
     let has = |group: &Group| group.status.sites.iter().any(|site| site.server_uuid == Some(seen));
     (!has(standby)).then(|| has(other))
 }
@@ -255,7 +256,7 @@ async fn check(
 
 fn back_source(first: &Group, second: &Group, forward: &SourceSpec, options: &Cutover) -> anyhow::Result<SourceSpec> {
     let address = options.other.back_address.as_deref().map(parse_address).transpose()?;
-    let mut back = match (first.added_spec.source.clone(), &address) {
+    let mut back = match (first.spec.source.clone(), &address) {
         (Some(own), _) => own,
         (None, Some(_)) => forward.clone(),
         (None, None) => bail!(
@@ -313,7 +314,7 @@ async fn yield_to(
         };
         // An older CRD would drop the field without an error.
         let Some(tried) = patch(true).await? else { continue };
-        if tried.added_spec.source.is_none() {
+        if tried.spec.source.is_none() {
             return Ok(Err("has a CRD without spec.source; upgrade Bloodraven there"));
         }
         if patch(false).await?.is_some() {

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bloodraven_failover::standby;
-use bloodraven_types::latest::{CutoverState, Group};
+use bloodraven_types::Group;
+use bloodraven_types::source::CutoverState;
 use bloodraven_types::text::counted;
 use futures::StreamExt as _;
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, ObjectUid, SiteName};
+use bloodraven_types::{Group, GroupKey, ObjectUid, SiteName};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -5,10 +5,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lease::{HOLDER_ANNOTATION, STATE_ANNOTATION};
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL};
-use bloodraven_types::{HolderIdentity, LeaseState};
+use bloodraven_types::{Group, HolderIdentity, LeaseState};
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;

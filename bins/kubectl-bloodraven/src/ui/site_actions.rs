@@ -4,9 +4,8 @@
 use anyhow::{Context as _, ensure};
 use bloodraven_failover::fitness;
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, RECLONE_SITE};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 use serde::Serialize;
 use serde_json::Value;
 

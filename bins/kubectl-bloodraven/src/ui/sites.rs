@@ -9,8 +9,7 @@ use bloodraven_failover::status::availability::is_caught_up;
 use bloodraven_failover::view::primary;
 use bloodraven_types::enums::{ConvergenceState, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
+use bloodraven_types::{Group, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 use serde_json::{Value, json};
 
 use super::site_actions;

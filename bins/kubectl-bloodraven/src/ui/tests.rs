@@ -97,7 +97,7 @@ fn only_the_own_page_is_served() {
 #[tokio::test]
 async fn outdated_or_forbidden_actions_are_refused() {
     const PATH: &str = "/apis/shipstream.io/v1alpha1/namespaces/default/mysqlfailovergroups/orders";
-    let (uid, key) = (Fixture::healthy().group().base.uid, Fixture::healthy().group().base.key);
+    let (uid, key) = (Fixture::healthy().group().uid, Fixture::healthy().group().key);
     let promote = |source, target| json!({ "uid": uid, "action": "promote", "source": source, "target": target });
     let cancel = json!({ "uid": uid, "action": "cancel", "subject": "the request \"iad\"" });
     let recreated = json!({ "uid": "other", "action": "dryRun", "target": "pdx" });
@@ -144,7 +144,7 @@ async fn outdated_or_forbidden_actions_are_refused() {
 /// With every candidate lost, the console offers the DisasterRecovery site, and then the confirmation that the failover needs.
 #[test]
 fn the_last_site_is_offered_in_two_steps() {
-    let choice = |group: &bloodraven_types::latest::Group| {
+    let choice = |group: &bloodraven_types::Group| {
         let offers = json!(super::site_actions::offers(group, &"ord".into()));
         let mut offers = offers.as_array().unwrap().iter();
         offers

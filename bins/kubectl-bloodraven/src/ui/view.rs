@@ -6,8 +6,7 @@ use bloodraven_failover::status::availability::{ranked_candidates, unavailabilit
 use bloodraven_failover::view::primary;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::RunSummary;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, Outcome, SiteRole, SiteSpec, Timestamp};
+use bloodraven_types::{Group, GroupKey, Outcome, SiteRole, SiteSpec, Timestamp};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::status::run_history::latest_runs;
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, Timestamp};
+use bloodraven_types::{Group, Phase, Timestamp};
 
 use crate::render::formatting::age;
 

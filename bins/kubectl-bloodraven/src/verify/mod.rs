@@ -16,8 +16,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName, SiteRole};
 
 use self::report::Report;
 use self::rows::Primary;

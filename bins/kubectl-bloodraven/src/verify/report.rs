@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bloodraven_failover::fitness::{self, annotations, code};
-use bloodraven_types::SiteName;
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::schema::Object;
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use bloodraven_mysql::keyring::{KeyKind, KeyName, Keyring, SecretKey, SecretKeys, unless_missing};
-use bloodraven_types::latest::{KeyNumber, NeededKey};
+use bloodraven_types::encryption::{KeyNumber, NeededKey};
 use serde::{Deserialize, Serialize};
 
 /// A clone keeps this file, and `mysqld --initialize` ignores it.

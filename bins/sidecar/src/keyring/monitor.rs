@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bloodraven_mysql::keyring::{find_key_users, unless_missing};
 use bloodraven_service::{BoxError, Context};
-use bloodraven_types::latest::NeededKey;
+use bloodraven_types::encryption::NeededKey;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bloodraven_failover::{Effect, LogLine};
 use bloodraven_types::enums::DeferReason;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Outcome, Reason, RunId};
+use bloodraven_types::{EventReason, Group, Outcome, Reason, RunId};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::{Value, json};
 use tracing_subscriber::fmt::MakeWriter;
@@ -39,7 +38,7 @@ impl MakeWriter<'_> for Log {
 
 fn group() -> Group {
     let site = |name: &str| json!({ "name": name, "role": "PrimaryCandidate", "host": name });
-    bloodraven_crd::latest::read(json!({
+    bloodraven_crd::read(json!({
         "apiVersion": "shipstream.io/v1alpha1",
         "kind": "MysqlFailoverGroup",
         "metadata": { "namespace": "shop", "name": "orders", "uid": "uid-1", "resourceVersion": "1" },

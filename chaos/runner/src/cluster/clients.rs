@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bloodraven_lab::Wait;
-use bloodraven_types::SiteState;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use serde_json::{Value, json};

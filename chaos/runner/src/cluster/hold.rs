@@ -6,8 +6,8 @@
 use anyhow::{Context, bail, ensure};
 use bloodraven_lab::Wait;
 use bloodraven_stack::FailoverRequest;
+use bloodraven_types::Group;
 use bloodraven_types::enums::{EmergencyPhase, Phase};
-use bloodraven_types::latest::Group;
 use kube::Api;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_stack::FailoverRequest;
+use bloodraven_types::Group;
 use bloodraven_types::enums::Durability;
-use bloodraven_types::latest::Group;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 

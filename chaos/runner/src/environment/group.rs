@@ -14,9 +14,8 @@ use bloodraven_stack::{FailoverRequest, GroupObject};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
 use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::group::{READY_CONDITION, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::names::sidecar_certificate;
-use bloodraven_types::{GroupKey, PlannedFailover, RunId, SiteState, Timestamp};
+use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
 use kube::{Api, Client};
@@ -176,7 +175,7 @@ impl<'a> ComposeGroup<'a> {
     /// Applies the runbook's fix for a failover time that clock skew has put in the future. Planned failovers are
     /// rejected until that time.
     pub(crate) async fn correct_failover_time(&self) -> anyhow::Result<()> {
-        let last = self.object.read().await?.base.status.last_failover;
+        let last = self.object.read().await?.status.last_failover;
         let now = Timestamp::new(crate::observer::now()).whole_seconds();
         if last.is_none_or(|last| last.time <= now) {
             return Ok(());
@@ -235,7 +234,7 @@ impl<'a> ComposeGroup<'a> {
     async fn wait_for_replicas(&self, sites: &[&str]) -> anyhow::Result<()> {
         let has_primary = |group: &Group| group.status.active_site.is_some();
         let group = self.wait_until("a primary", has_primary).await?;
-        let primary = group.base.status.active_site.context("no site is the primary")?;
+        let primary = group.status.active_site.context("no site is the primary")?;
         let primary = primary.as_str();
         let others: Vec<&str> = sites.iter().copied().filter(|site| *site != primary).collect();
         // Right after a failover, the status may still name the former primary while the awaited site already accepts
@@ -299,7 +298,7 @@ impl<'a> ComposeGroup<'a> {
 
     /// Returns the ID of the latest emergency failover.
     pub async fn latest_emergency_id(&self) -> anyhow::Result<Option<RunId>> {
-        Ok(self.object.read().await?.base.status.emergency.map(|run| run.run_id))
+        Ok(self.object.read().await?.status.emergency.map(|run| run.run_id))
     }
 
     /// Waits until an emergency failover later than `before` has promoted `site`, and the site accepts the client's

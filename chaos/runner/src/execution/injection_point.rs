@@ -4,8 +4,7 @@ use anyhow::bail;
 use bloodraven_stack::FailoverRequest;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::enums::{EmergencyPhase, Outcome, Phase};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{PlannedFailover, RunId};
+use bloodraven_types::{Group, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable as _;
 
 use super::{

@@ -9,8 +9,7 @@ use anyhow::{Context, bail};
 use bloodraven_lab::Wait;
 use bloodraven_stack::FailoverRequest;
 use bloodraven_types::enums::{EmergencyOutcome, Outcome, Phase};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{PlannedFailover, RunId};
+use bloodraven_types::{Group, PlannedFailover, RunId};
 use jiff::Timestamp;
 
 pub(crate) use self::injection_point::emergency_phase;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use bloodraven_lab::ProcessName;
 use bloodraven_stack::{Component, Pair, Stack, StackOptions};
-use bloodraven_types::latest::SourceState;
+use bloodraven_types::source::SourceState;
 use tokio::time::sleep;
 
 use super::episode::Outcome;
@@ -166,7 +166,7 @@ async fn repeat_until_moved(to: &Stack, from: &Stack) -> anyhow::Result<()> {
         if to
             .read_group()
             .await?
-            .added_status
+            .status
             .source
             .is_some_and(|source| source.state == SourceState::Diverged)
         {

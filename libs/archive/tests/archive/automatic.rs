@@ -3,8 +3,7 @@
 use bloodraven_archive::{Cause, due_backup};
 use bloodraven_types::annotation::{BACKUP, CANCEL_BACKUP_OPERATION};
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use crate::requests::{group, request};
 use crate::world::{World, at};

@@ -7,8 +7,7 @@ use bloodraven_types::backup::OperationPhase::{self, Failed, Running};
 use bloodraven_types::backup::{Operation, RESTORE_CLAIM_HOLDER};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, GroupSpec};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, GroupKey, ObjectUid, ResourceVersion, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, GroupKey, ObjectUid, ResourceVersion, Timestamp};
 use serde_json::json;
 
 use crate::world::{IAD, at, gtid, uuid};
@@ -193,7 +192,7 @@ fn state(group: &Group, kind: OperationKind) -> (&str, OperationPhase) {
 
 pub(crate) fn group() -> Group {
     let second = ConfigDuration::seconds(1);
-    Group::from(bloodraven_types::Group {
+    bloodraven_types::Group {
         key: GroupKey::new("shop", "orders"),
         uid: ObjectUid::new("uid-1"),
         resource_version: ResourceVersion::new("1"),
@@ -218,9 +217,11 @@ pub(crate) fn group() -> Group {
             clone_timeout: second,
             connection_drain_timeout: second,
             credentials: None,
+            binary_logs: None,
+            source: None,
         },
         status: Default::default(),
         holds: Vec::new(),
         problems: Vec::new(),
-    })
+    }
 }

@@ -18,7 +18,7 @@ mod tracker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_messages::latest::{Message, MessageId, SubjectFilter};
+use bloodraven_messages::v1::{Message, MessageId, SubjectFilter};
 use futures::future::BoxFuture;
 use futures::stream::SelectAll;
 use tokio::sync::mpsc;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_nats::jetstream::{AckKind, Message as Stored};
 use async_nats::{Client, Subject, Subscriber};
-use bloodraven_messages::latest::{Kind, Message, MessageId, decode};
+use bloodraven_messages::v1::{Kind, Message, MessageId, decode};
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::task::unconstrained;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::Subject;
-use bloodraven_messages::latest::{Message, MessageId};
+use bloodraven_messages::v1::{Message, MessageId};
 use bloodraven_types::GroupKey;
 use tokio::time::Instant;
 

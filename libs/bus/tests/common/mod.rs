@@ -10,15 +10,14 @@ use std::time::Duration;
 
 use bloodraven_bus::{BusOptions, Connection, Delivery, Inbox, InboxOptions, NatsBus, connect, ensure_stream};
 use bloodraven_lab::{Lab, LabOptions, Wait};
-use bloodraven_messages::latest::{Payload, SubjectFilter};
+use bloodraven_messages::v1::{Payload, SubjectFilter};
 use bloodraven_ports::Clock;
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::group::{PlannedFailoverSpec, SidecarSpec, WriteLeaseSpec};
-use bloodraven_types::latest::Group;
 use bloodraven_types::run::RunRef;
 use bloodraven_types::{
-    Command, ConfigDuration, Epoch, GroupKey, GroupSpec, GroupStatus, ObjectUid, ResourceVersion, Revision, RunId,
-    Timestamp,
+    Command, ConfigDuration, Epoch, Group, GroupKey, GroupSpec, GroupStatus, ObjectUid, ResourceVersion, Revision,
+    RunId, Timestamp,
 };
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
@@ -127,7 +126,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
         "startTime": "2026-04-20T14:32:00Z",
     });
     let run = serde_json::from_value(run).expect("a record");
-    Group::from(bloodraven_types::Group {
+    bloodraven_types::Group {
         key: about.group,
         uid: about.uid,
         resource_version: ResourceVersion::new("1"),
@@ -152,6 +151,8 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
             credentials: None,
+            binary_logs: None,
+            source: None,
         },
         status: GroupStatus {
             planned_failover: revision.map(|_| run),
@@ -159,7 +160,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
         },
         holds: Vec::new(),
         problems: Vec::new(),
-    })
+    }
 }
 
 /// Returns a different command on each call, because the stream stores identical repeats only once.

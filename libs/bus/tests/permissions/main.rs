@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_nats::{Event, ServerError};
 use bloodraven_bus::{BusOptions, Connection, Credentials, Inbox, InboxOptions, NatsBus, Presence, connect, read_run};
 use bloodraven_lab::{Lab, LabOptions};
-use bloodraven_messages::latest::{Message, PARTS, Part, Role, encode, nats_permissions};
+use bloodraven_messages::v1::{Message, PARTS, Part, Role, encode, nats_permissions};
 use bloodraven_ports::{Actor, Bus as _, Password, PresenceReply};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Timestamp, WaitReason};
@@ -100,7 +100,7 @@ async fn a_component_cannot_publish_for_another() {
     let of = async |name: &str| connect_as_component(&lab, name, password(&lab, part(name)).as_str().into()).await;
     let (writer, manager) = (of("status-writer").await, of("topology-manager").await);
     let facts = InboxOptions {
-        filters: vec![bloodraven_messages::latest::SubjectFilter::FACTS],
+        filters: vec![bloodraven_messages::v1::SubjectFilter::FACTS],
         ..options("status-writer")
     };
     let mut facts = Inbox::open(&writer, facts).await.unwrap();

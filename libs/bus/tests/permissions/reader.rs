@@ -2,7 +2,7 @@
 
 use async_nats::Client;
 use bloodraven_bus::STREAM;
-use bloodraven_messages::latest::inbox_prefix;
+use bloodraven_messages::v1::inbox_prefix;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 

@@ -10,8 +10,7 @@ use std::time::Duration;
 use bloodraven_failover::ownership::hold::{self, HoldWatch};
 use bloodraven_ports::{Clock, GroupStore, HoldEvent, HoldStore};
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, GroupKey, ObjectUid};
+use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid};
 
 /// How often holds are checked for expiry.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,8 +13,7 @@ use std::time::Duration;
 use bloodraven_ports::{Bus, Clock, GroupStore, HoldEvent, HoldStore, SitePod};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::fact::{Cancelled, Requested};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, GroupKey, Phase, Revision, RunId, RunRef, SiteName};
+use bloodraven_types::{Fact, Group, GroupKey, Phase, Revision, RunId, RunRef, SiteName};
 use futures::{Stream, StreamExt};
 
 pub use holds::Holds;

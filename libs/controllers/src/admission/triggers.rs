@@ -7,9 +7,8 @@ use bloodraven_failover::ownership::hold::is_revoked;
 use bloodraven_failover::planned::triggers;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, GroupStore, SitePod, StoreError};
-use bloodraven_types::latest::Group;
 use bloodraven_types::pods::is_mysql_pod;
-use bloodraven_types::{EventReason, GroupKey, SiteName, SiteSpec};
+use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};
 
 /// The minimum time between two requests or failed writes for one group, so that a refused request is not repeated
 /// in a tight loop.

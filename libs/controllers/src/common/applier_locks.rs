@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use bloodraven_failover::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
-use bloodraven_types::SiteName;
 use bloodraven_types::fact::NamedSession;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::common::kills::{self, EXIT_POLL_INTERVAL, Kills};
 use crate::common::step_context::StepContext;

@@ -9,8 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bloodraven_failover::repair::evidence;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ServerUuid, Timestamp};
+use bloodraven_types::{Group, ServerUuid, Timestamp};
 
 /// More errant transactions than this are not examined: one empty transaction is committed for each, in a single round trip.
 const MAX_TRANSACTIONS: u128 = 1_000;

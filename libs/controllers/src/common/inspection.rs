@@ -6,10 +6,9 @@ use bloodraven_failover::fitness::settings::Settings;
 use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
-use bloodraven_types::Timestamp;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;

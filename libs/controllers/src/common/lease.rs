@@ -9,8 +9,7 @@ use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, LeaseStore, Ports, ServerAddress, Sidecars,
 };
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, WriteLease};
+use bloodraven_types::{Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, WriteLease};
 
 use crate::common::step_context::StepContext;
 

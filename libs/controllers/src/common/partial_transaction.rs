@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ReplicationSource, ServerObservation};
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 
 use crate::common::probe;
 use crate::common::step_context::StepContext;

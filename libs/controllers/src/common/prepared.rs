@@ -6,8 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::names::format_name_list;
 use bloodraven_ports::{DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, SiteName};
+use bloodraven_types::{EventReason, Group, SiteName};
 
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;

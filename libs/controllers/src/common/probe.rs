@@ -6,8 +6,7 @@ use bloodraven_failover::checks::judge::{ProbeError, ProbeResult, ProbeResults};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 

@@ -2,7 +2,7 @@
 
 use bloodraven_failover::durability;
 use bloodraven_ports::{DatabaseError, DatabaseSession, Locked, Ports, ReplicationSource, ServerObservation};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 use crate::common::applier_locks::{self, ApplierChange};
 use crate::common::partial_transaction::drop_partial_transaction;

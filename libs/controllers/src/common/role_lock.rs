@@ -5,8 +5,7 @@ use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, RoleLock, ServerAddress,
     ServerObservation, StoreError,
 };
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, GroupKey, RunRef, SiteName, Timestamp};
+use bloodraven_types::{Fact, Group, GroupKey, RunRef, SiteName, Timestamp};
 
 use crate::common::lease::GrantError;
 use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, Refused, StepContext};

@@ -8,9 +8,9 @@ use bloodraven_failover::standby::{self, Finding, SourceView};
 use bloodraven_ports::{
     Database, DatabaseError, DatabaseSession, HostResponse, ServerAddress, SourceError, SourceRead,
 };
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::source::SourceState;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 
 /// At most this many idle sessions are kept for one server: one each to act, to probe and to inspect.
 const MAX_IDLE_PER_SERVER: usize = 3;

@@ -7,8 +7,7 @@ use std::time::Duration;
 use bloodraven_failover::deadlines;
 use bloodraven_failover::ownership::claim::{self, NotLive};
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, Ports, StoreError};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, RunRef, Timestamp};
+use bloodraven_types::{Group, GroupKey, RunRef, Timestamp};
 
 use crate::common::admissions::Admissions;
 use crate::common::errant::ErrantProofs;

@@ -5,8 +5,7 @@ use std::time::Duration;
 use bloodraven_failover::emergency::has_errant_transactions;
 use bloodraven_failover::fitness::is_paused;
 use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerAddress};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{RunRef, SiteName, SiteSpec};
+use bloodraven_types::{Group, RunRef, SiteName, SiteSpec};
 
 use crate::common::step_context::{CancelFlag, StepContext};
 

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bloodraven_types::GroupKey;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupKey};
 use futures::stream::{Stream, StreamExt};
 use tokio::sync::watch;
 

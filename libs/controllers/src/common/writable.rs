@@ -17,8 +17,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyCause;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{HolderIdentity, LeaseEpoch, SiteName};
+use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName};
 
 use crate::common::lease::{self, GrantError};
 use crate::common::probe;

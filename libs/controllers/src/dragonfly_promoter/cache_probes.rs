@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{self, CacheProbe, CacheProbes};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePod, CachePublication, Clock, Ports};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::CacheContext;
 

@@ -8,9 +8,9 @@ use bloodraven_failover::cache_topology::{Pairing, evaluate_pairing};
 use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, GroupStore, Ports};
+use bloodraven_types::Group;
 use bloodraven_types::cache::CacheObstacleKind::{Lasting, Temporary};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
-use bloodraven_types::latest::Group;
 
 use super::cache_probes::{add_pod_details, probe_caches};
 use super::topology::attach;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Ports};
 use bloodraven_types::fact::CacheFailed;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, SiteName};
+use bloodraven_types::{Group, Reason, SiteName};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::CacheContext;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bloodraven_ports::CacheAddress;
 use bloodraven_types::fact::Fact;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, RunId, SiteName};
+use bloodraven_types::{Group, GroupKey, RunId, SiteName};
 use futures::lock::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// How many runs are kept in memory. A process handles far fewer between restarts, and the run record covers the rest.

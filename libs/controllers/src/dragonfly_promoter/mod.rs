@@ -22,8 +22,7 @@ use bloodraven_failover::deadlines;
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheReport;
 use bloodraven_types::fact::{CacheFailed, Fact};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, SiteName};
+use bloodraven_types::{Group, Reason, SiteName};
 
 pub use check::check_cache;
 pub use gate::{CacheGate, TakeoverTracker};

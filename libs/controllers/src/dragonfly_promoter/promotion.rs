@@ -10,8 +10,7 @@ use bloodraven_ports::{
     TakeoverError,
 };
 use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, DragonflyStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, SiteName, StepState};
+use bloodraven_types::{EventReason, Group, SiteName, StepState};
 
 use super::topology::PassReport;
 use super::{CacheContext, disconnect_stalled_clients};

@@ -8,8 +8,9 @@ use bloodraven_ports::{
     Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports, PublicationError,
     StoreError,
 };
+use bloodraven_types::Group;
 use bloodraven_types::cache::{CacheReport, CacheSiteRole, DragonflyStatus};
-use bloodraven_types::latest::{CacheSnapshot, Group, SnapshotState};
+use bloodraven_types::cache_snapshot::{CacheSnapshot, SnapshotState};
 use tokio::sync::watch;
 
 use super::CacheContext;
@@ -106,7 +107,7 @@ pub(super) async fn record<K: Cache, L: CachePublication, P: Ports>(
         if group.uid != known.uid || !is_requested(&group, snapshot) {
             return Err(SnapshotError::ClaimLost);
         }
-        group.added_status.cache_snapshot = Some(snapshot.clone());
+        group.status.cache_snapshot = Some(snapshot.clone());
         if let Some(caches) = caches {
             group.status.dragonfly = Some(Box::new(caches.clone()));
         }

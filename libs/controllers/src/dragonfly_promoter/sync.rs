@@ -7,8 +7,7 @@ use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheObservation;
 use bloodraven_types::command::SyncCache;
 use bloodraven_types::fact::{CacheOffset, CacheSynced, Fact};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, RunId};
+use bloodraven_types::{Group, Reason, RunId};
 
 use super::failure::cache_failure;
 use super::{CacheContext, MysqlWatch, observe_with_short_timeout};

@@ -12,8 +12,7 @@ use bloodraven_ports::{
 use bloodraven_types::cache::CacheSiteRole;
 use bloodraven_types::command::TakeOverCache;
 use bloodraven_types::fact::{CacheFailed, CacheTakenOver, Fact};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, RunId, SiteName};
+use bloodraven_types::{Group, Reason, RunId, SiteName};
 
 use super::failure::cache_failure;
 use super::gate::CompletedTakeover;

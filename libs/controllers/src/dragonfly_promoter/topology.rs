@@ -13,8 +13,7 @@ use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology,
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, SiteName};
+use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
 
 use super::CacheContext;
@@ -288,7 +287,7 @@ fn has_same_plan_inputs(one: &Group, other: &Group) -> bool {
         && claim::holder(one) == claim::holder(other)
         && one.status.active_site == other.status.active_site
         && one.status.dragonfly == other.status.dragonfly
-        && one.added_status.cache_snapshot == other.added_status.cache_snapshot
+        && one.status.cache_snapshot == other.status.cache_snapshot
 }
 
 /// Makes a cache a replica of the master, unless it has become one since it was read. The caller holds the gate.

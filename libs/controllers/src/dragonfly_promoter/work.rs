@@ -1,8 +1,7 @@
 //! Dispatches the dragonfly promoter's commands.
 
 use bloodraven_ports::{Cache, CacheAddress, CachePublication, GroupStore, Ports};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Command, Fact, GroupKey, RunRef};
+use bloodraven_types::{Command, Fact, Group, GroupKey, RunRef};
 
 use super::{CacheContext, finish_takeover, sync_cache, take_over_cache};
 use crate::common::commands::CommandHandler;

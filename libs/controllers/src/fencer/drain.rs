@@ -11,10 +11,9 @@ use bloodraven_failover::ownership::claim;
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, Ports, ServerAddress, SessionSnapshot, StoreError,
 };
-use bloodraven_types::Reason;
 use bloodraven_types::command::DrainSource;
 use bloodraven_types::fact::{Drained, Fact, NamedSession, StepFailed};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Reason};
 use futures::future::join;
 
 use crate::common::kills;

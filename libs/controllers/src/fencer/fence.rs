@@ -12,8 +12,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{CaughtUp, Fact, Fenced, StepFailed};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, SiteName};
+use bloodraven_types::{Group, Reason, SiteName};
 
 use crate::common::fence_blockers::ClearedBlockers;
 use crate::common::role_lock::{LockedSession, StepError};

@@ -9,8 +9,7 @@ use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, SiteName};
+use bloodraven_types::{Fact, Group, SiteName};
 
 use crate::common::applier_locks::{self, ApplierLocks};
 use crate::common::role_lock::{LockedSession, StepError};

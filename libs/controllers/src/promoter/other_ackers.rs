@@ -16,8 +16,7 @@ use bloodraven_failover::view::primary;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{Authority, Ports, RoleLock, ServerAddress};
 use bloodraven_types::fact::PromotionReach;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, GroupKey, Phase, RunRef, SiteSpec};
+use bloodraven_types::{Fact, Group, GroupKey, Phase, RunRef, SiteSpec};
 use futures::future::{BoxFuture, Either, join_all, select};
 
 use crate::common::step_context::{Refused, StepContext};

@@ -12,8 +12,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, SiteName};
+use bloodraven_types::{Group, Reason, SiteName};
 
 use crate::common::probe;
 use crate::common::role_lock::{LockedSession, StepError};

@@ -13,10 +13,9 @@ use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, Locked, Ports, ServerObservation,
 };
-use bloodraven_types::Fact;
 use bloodraven_types::emergency::{CandidateNotPromoted, CandidatePromoted, PromoteCandidate};
 use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Fact, Group};
 
 use crate::common::lease::GrantError;
 use crate::common::role_lock::{LockedSession, StepError};

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use bloodraven_ports::Ports;
+use bloodraven_types::Group;
 use bloodraven_types::emergency::PromoteCandidate;
-use bloodraven_types::latest::Group;
 use futures::future::join_all;
 
 use crate::common::step_context::{CancelFlag, ReceivedCommand, StepContext};

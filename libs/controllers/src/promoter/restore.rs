@@ -8,9 +8,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use crate::common::probe;
 use crate::common::role_lock::{LockedSession, StepError};

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bloodraven_failover::status::roles;
 use bloodraven_ports::{Clock, GroupStore, NodeTaints, Publication, PublicationError};
-use bloodraven_types::SiteState;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 use tokio::sync::watch;
 
 use super::{Publisher, publish};

@@ -12,8 +12,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::command::PublishAuthority;
 use bloodraven_types::fact::Published;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteSpec, SiteState, StepState};
+use bloodraven_types::{Group, SiteName, SiteSpec, SiteState, StepState};
 use futures::FutureExt as _;
 
 use crate::common::step_context::{ReceivedCommand, Refused};

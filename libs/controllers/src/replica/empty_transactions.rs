@@ -6,8 +6,7 @@ use bloodraven_failover::durability;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use crate::common::step_context::StepContext;
 

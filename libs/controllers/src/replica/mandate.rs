@@ -38,13 +38,12 @@ pub(crate) async fn record<P: Ports>(
     change: &RecordChange,
 ) -> Result<(), PassError> {
     for _ in 0..MAX_WRITE_ATTEMPTS {
-        let mut group = authority(ctx, desired).confirm().await?;
+        let group = authority(ctx, desired).confirm().await?;
         let next = change.apply(&group);
         if next == group {
             return Ok(());
         }
-        group.added_status = next.added_status;
-        match ctx.store.write_status(&group, &next.base.status).await {
+        match ctx.store.write_status(&group, &next.status).await {
             Err(StoreError::Conflict { .. }) => {}
             written => return Ok(written.map(drop)?),
         }

@@ -12,8 +12,7 @@ use bloodraven_failover::replica::{
 use bloodraven_failover::standby::record::Followed;
 use bloodraven_ports::{GroupStore, Ports};
 use bloodraven_types::enums::ConvergenceReason;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{RunRef, SiteSpec};
+use bloodraven_types::{Group, RunRef, SiteSpec};
 
 pub(crate) use self::changes::apply;
 pub use self::mandate::PassError;

@@ -2,8 +2,7 @@
 
 use bloodraven_failover::restore::record::Refusal;
 use bloodraven_ports::{DatabaseError, Ports};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupStatus, ServerUuid, SiteSpec};
+use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteSpec};
 
 use super::error::Result;
 

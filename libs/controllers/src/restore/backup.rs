@@ -2,7 +2,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::OutsideDonor;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use bloodraven_types::lineage::LineageEntry;
 
 use super::attempt::Attempt;

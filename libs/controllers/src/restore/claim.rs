@@ -5,8 +5,8 @@ use std::time::Duration;
 use bloodraven_failover::ownership::hold::{self, HoldWatch};
 use bloodraven_failover::restore::record::{self, Refusal};
 use bloodraven_ports::{Authority, Clock as _, GroupStore as _};
+use bloodraven_types::Group;
 use bloodraven_types::hold::StandingHold;
-use bloodraven_types::latest::Group;
 
 use super::attempt::Attempt;
 use super::error::{RestoreError, Result};

@@ -7,8 +7,7 @@ use bloodraven_failover::replica::Change;
 use bloodraven_failover::restore::{self, record};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock as _, DatabaseError, DatabaseSession as _, OutsideDonor};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteSpec};
+use bloodraven_types::{Group, SiteName, SiteSpec};
 
 use super::attempt::Attempt;
 use super::claim;

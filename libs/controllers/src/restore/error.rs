@@ -3,8 +3,7 @@
 use bloodraven_failover::fitness;
 use bloodraven_failover::restore::record::Refusal;
 use bloodraven_ports::{DatabaseError, StoreError};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 pub(super) type Result<T, E = RestoreError> = std::result::Result<T, E>;
 

@@ -10,11 +10,10 @@ use bloodraven_failover::standby;
 use bloodraven_failover::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::SiteState;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::reclone::GIVEN_UP;
+use bloodraven_types::{Group, SiteState};
 
 use super::attempt::Attempt;
 use super::backup::Backup;

@@ -6,8 +6,7 @@ use bloodraven_failover::repair::reclone::check_recipient;
 use bloodraven_failover::restore::{self, record};
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock as _, DatabaseSession as _};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::attempt::Attempt;
 use super::backup::Backup;

@@ -4,9 +4,8 @@ use bloodraven_failover::repair::reclone;
 use bloodraven_failover::restore::{deferred, record};
 use bloodraven_failover::view::primary;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::SiteName;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::attempt::Attempt;
 use super::error::{RestoreError, Result};

@@ -10,9 +10,8 @@ use bloodraven_ports::{
     BlockerKind, Clock as _, DatabaseError, DatabaseSession as _, KillScope, Locked, ServerAddress,
 };
 use bloodraven_types::fact::NamedSession;
-use bloodraven_types::latest::Group;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
-use bloodraven_types::{SiteName, SiteSpec};
+use bloodraven_types::{Group, SiteName, SiteSpec};
 
 use super::attempt::{Attempt, Session};
 use super::claim::{self, RestoreClaim};

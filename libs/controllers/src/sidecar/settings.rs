@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bloodraven_failover::lease::sidecar::SiteSettings;
 use bloodraven_ports::{Clock, GroupStore, StoreError};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, ResourceVersion, SiteName};
+use bloodraven_types::{Group, GroupKey, ResourceVersion, SiteName};
 use futures::stream::{BoxStream, Stream, StreamExt, pending, unfold};
 
 use crate::common::error_log::ErrorLog;

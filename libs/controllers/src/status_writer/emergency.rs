@@ -13,8 +13,7 @@ use std::time::Duration;
 use bloodraven_failover::Verdict;
 use bloodraven_failover::emergency::{Input, step};
 use bloodraven_ports::{Bus, Clock, GroupStore};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, GroupKey, RunRef};
+use bloodraven_types::{Fact, Group, GroupKey, RunRef};
 
 use super::record::{EffectListener, InputResult, Kind, Record, is_about};
 

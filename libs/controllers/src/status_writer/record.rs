@@ -8,8 +8,7 @@ use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::{Effect, Write, commands, emergency};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, RunRef};
+use bloodraven_types::{Group, GroupKey, RunRef};
 
 use super::commands_given::{FIRST_ATTEMPT, IssuedCommands};
 use super::settle::{WriteOutcome, resolve_ambiguous_write};
@@ -91,7 +90,7 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
             Write::Status(status) => {
                 let with_spares = spare_ackers::hand_over(group, status);
                 self.store
-                    .write_status(with_spares.as_ref().unwrap_or(group), status)
+                    .write_status(group, with_spares.as_ref().unwrap_or(status))
                     .await
             }
             Write::Annotations(changes) => self.store.write_annotations(group, changes).await,
@@ -158,9 +157,7 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
         for effect in effects {
             (self.listener)(group, effect);
             if let Effect::Event { reason, message } = effect {
-                self.store
-                    .emit_with_outcome(group, (*reason).into(), message, outcome)
-                    .await;
+                self.store.emit_with_outcome(group, *reason, message, outcome).await;
             }
         }
     }

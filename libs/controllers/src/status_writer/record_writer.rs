@@ -22,8 +22,7 @@ use bloodraven_failover::{
     Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, needs_ticks, step,
 };
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation};
+use bloodraven_types::{Fact, Group, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation};
 use futures::future::BoxFuture;
 
 use durability::ReportState;

@@ -6,8 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::Write;
 use bloodraven_ports::{Clock, GroupStore, StoreError};
 use bloodraven_types::group::HELD_CONDITION;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupStatus, PlannedFailover, Revision, RunId, Timestamp, annotation};
+use bloodraven_types::{Group, GroupStatus, PlannedFailover, Revision, RunId, Timestamp, annotation};
 
 /// How long settling is attempted. After that the outcome stays unknown, and the message is redelivered later.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);

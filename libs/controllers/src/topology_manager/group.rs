@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_ports::{Bus, Ports, Sidecars};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};

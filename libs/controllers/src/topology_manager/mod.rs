@@ -12,7 +12,7 @@ mod routine;
 mod site;
 pub mod steps;
 
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 pub use commands::TopologyManager;
 

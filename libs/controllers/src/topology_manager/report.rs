@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::{Group, SourceStatus};
-use bloodraven_types::{GroupKey, SiteName, SiteRole, SiteState};
+use bloodraven_types::source::SourceStatus;
+use bloodraven_types::{Group, GroupKey, SiteName, SiteRole, SiteState};
 
 /// An observation or an action.
 #[derive(Clone, Copy, Debug)]

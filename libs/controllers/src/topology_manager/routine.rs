@@ -10,8 +10,7 @@ use std::time::Duration;
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_ports::{Channel, ServerObservation};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupSpec, SiteName};
+use bloodraven_types::{Group, GroupSpec, SiteName};
 
 use crate::common::pace::Pace;
 
@@ -150,6 +149,7 @@ fn is_same_apart_from_progress(before: &Group, now: &Group) -> bool {
         return true;
     }
     let mut status = before.status.clone();
+    status.source.clone_from(&now.status.source);
     for (site, later) in status.sites.iter_mut().zip(&now.status.sites) {
         *site = SiteStatus {
             gtid_executed: later.gtid_executed.clone(),
@@ -276,7 +276,7 @@ mod tests {
     /// in doubt.
     #[test]
     fn only_a_settled_bystander_may_skip_a_probe() {
-        let spec = WorldBuilder::new(1).build().group().base.spec;
+        let spec = WorldBuilder::new(1).build().group().spec;
         let (site, healthy) = (SiteName::new(TARGET), PrimaryState::Present(SOURCE.into()));
         let mut counter = ChangeCounter::new(ServerChanges::default());
         for _ in 0..spec.failure_threshold {

@@ -10,9 +10,8 @@ use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::replica::ConvergenceResult;
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -7,8 +7,7 @@ use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::fixture::{SOURCE, TARGET, run_id};
 use bloodraven_sim::{Event, Kind, World, WorldBuilder};
 use bloodraven_types::group::{Condition, PlannedFailoverHold};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, EventReason, Outcome, Phase, Reason, SiteName, WaitReason, annotation};
+use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, SiteName, WaitReason, annotation};
 
 use crate::common::{assert_took, ending};
 use crate::durability::{SECOND, annotation_writes, event_times, run_with_restarts};

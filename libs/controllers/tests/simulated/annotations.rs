@@ -13,8 +13,7 @@ use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::enums::OnCooldown;
 use bloodraven_types::fact::Requested;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Fact, Outcome, Phase, PlannedFailover, Reason, Revision, RunRef, SiteName};
+use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, Revision, RunRef, SiteName};
 
 use crate::common::ending;
 use crate::scenario::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};

@@ -20,9 +20,8 @@ use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::cache::{CacheInquiry, CacheSiteRole, StaleReason};
 use bloodraven_types::enums::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{OffsetState, Sessions};
-use bloodraven_types::{Fact, Outcome, Phase, Reason, SiteName, Warning};
+use bloodraven_types::{Fact, Group, Outcome, Phase, Reason, SiteName, Warning};
 
 use crate::common::{
     apply_fact, ending, execute, first_hand_command, make_unresponsive, redelivered_command, run_to_completion,

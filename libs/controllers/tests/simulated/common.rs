@@ -12,9 +12,8 @@ use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::{Application, Link, Server};
 use bloodraven_sim::{Fault, FaultPoint, Kind, SimContext, World, WorldBuilder, WorldState, processes};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::RunResult;
-use bloodraven_types::{Command, Fact, Outcome, Phase, Reason, SiteName, SiteRole, Warning};
+use bloodraven_types::{Command, Fact, Group, Outcome, Phase, Reason, SiteName, SiteRole, Warning};
 use futures::future::{Either, select};
 
 /// A fault that a test injects into a world.

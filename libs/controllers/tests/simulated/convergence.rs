@@ -11,8 +11,7 @@ use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::server::{Link, Replica, Server};
 use bloodraven_sim::{Fault, Kind, Plan, Processes, World, WorldBuilder};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Epoch, EventReason, Outcome, Phase, Revision, RunRef, SiteName, StepState, Warning};
+use bloodraven_types::{Epoch, EventReason, Group, Outcome, Phase, Revision, RunRef, SiteName, StepState, Warning};
 
 use crate::common::{after, before, hang_server};
 use crate::scenario::{run_planned_failover, run_scenario, wait_for, wait_until_cleaned_up};

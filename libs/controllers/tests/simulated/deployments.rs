@@ -11,8 +11,7 @@ use bloodraven_sim::scenario::deployment_hold as hold;
 use bloodraven_sim::{FaultPoint, World, WorldBuilder};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, EventReason, Outcome, Phase, Reason, WaitReason};
+use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, WaitReason};
 
 use crate::common::ending;
 use crate::scenario::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
@@ -159,7 +158,7 @@ fn a_claim_that_is_not_renewed_expires() {
             .state()
             .edit(|group| group.status = claimant::take(group, &lasting, now).unwrap().status);
     };
-    let kind = |world: &World| world.group().base.status.claim.and_then(|claim| claim.kind);
+    let kind = |world: &World| world.group().status.claim.and_then(|claim| claim.kind);
     let group = run_scenario(&world, async {
         take(&world);
         for _ in 0..4 {

@@ -10,8 +10,7 @@ use bloodraven_sim::fixture::{SOURCE, TARGET, uuid_of};
 use bloodraven_sim::processes::STATUS_WRITER;
 use bloodraven_sim::{Event, FaultPoint, Journal, Kind, World, WorldBuilder, Writer};
 use bloodraven_types::fact::Refused;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Fact, Outcome, Phase, Reason, SiteName, TerminalMarker, annotation};
+use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, Reason, SiteName, TerminalMarker, annotation};
 use futures::future::{Either, select};
 
 use crate::common::{assert_took, before, ending};

@@ -12,11 +12,10 @@ use bloodraven_sim::{Event, Fault, Kind, Work, World, WorldBuilder};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimStatus, FailoverRecord, PlannedFailoverHold, SidecarSpec};
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{
-    EmergencyFailover, Epoch, EventReason, Fact, LeaseState, Reason, Revision, RunId, RunRef, ServerUuid, SiteName,
-    WriteLease, annotation,
+    EmergencyFailover, Epoch, EventReason, Fact, Group, LeaseState, Reason, Revision, RunId, RunRef, ServerUuid,
+    SiteName, WriteLease, annotation,
 };
 
 use crate::common::{assert_took, crash_server, start_server};
@@ -328,7 +327,7 @@ fn a_persistent_loss_is_one_emergency_failover() {
         let (key, value) = (annotation::ACKNOWLEDGE_HOLD.to_owned(), run_id(7).to_string());
         world.state().edit(|group| _ = group.annotations.insert(key, value));
         wait_for(&world, 60, |group| outcome(group).is_some()).await;
-        let first = world.group().base.status.emergency.unwrap().run_id;
+        let first = world.group().status.emergency.unwrap().run_id;
         world.state().change(SOURCE, |server| server.link = Link::Up);
         world.time.sleep(30 * SECOND).await;
         crash_server(&world, TARGET);
@@ -422,7 +421,7 @@ fn a_site_without_the_data_is_not_promoted_automatically() {
         wait_for(&world, 60, |_| writable_site(&world).is_some()).await;
         group
     });
-    let reason = group.base.status.emergency.unwrap().wait_reason;
+    let reason = group.status.emergency.unwrap().wait_reason;
     assert_eq!(reason, Some(EmergencyWaitReason::IncomparableCandidates));
     assert_eq!(writable_site(&world), Some(TARGET.into()));
 }

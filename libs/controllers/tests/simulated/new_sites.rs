@@ -7,8 +7,7 @@ use bloodraven_sim::{Fault, FaultPoint, Kind, World, WorldBuilder};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::{EmergencyWaitReason, ReclonePhase};
 use bloodraven_types::group::SidecarSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, SiteName, SiteRole, SiteSpec};
+use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, SiteSpec};
 
 use crate::common::{crash_server, start_server};
 use crate::durability::SECOND;

@@ -12,8 +12,7 @@ use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, FailoverRecord, HELD_CONDITION};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Reclone, SiteName};
+use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 
 const OWNER: &str = "topology-manager 1";
 
@@ -171,7 +170,7 @@ fn a_refused_clone_is_retried() {
 fn a_promotion_after_the_clone_completes_the_reclone() {
     let world = diverged_world(4);
     begin_reclone(&world);
-    let reclone = || world.group().base.status.reclone.unwrap();
+    let reclone = || world.group().status.reclone.unwrap();
     while reclone().phase != ReclonePhase::Rejoining {
         step(&world);
         world.run(world.time.sleep(Duration::from_secs(1))).unwrap();
@@ -239,7 +238,7 @@ fn a_site_promoted_before_its_clone_stays_writable() {
         let overdue = world.group().spec.clone_timeout.get();
         world.run(world.time.sleep(overdue)).unwrap();
         step(&world);
-        assert_eq!(world.group().base.status.reclone.unwrap().phase, phase, "{name}");
+        assert_eq!(world.group().status.reclone.unwrap().phase, phase, "{name}");
         assert!(!world.state().server(PEER).unwrap().super_read_only, "{name}");
     }
 }
@@ -269,7 +268,7 @@ fn an_overdue_clone_fails_during_a_hold() {
     let overdue = world.group().spec.clone_timeout.get();
     world.run(world.time.sleep(overdue)).unwrap();
     step(&world);
-    let reclone = world.group().base.status.reclone.unwrap();
+    let reclone = world.group().status.reclone.unwrap();
     assert_eq!(reclone.phase, ReclonePhase::Failed, "{reclone:#?}");
     let mut state = world.state();
     let server = state.server(PEER).unwrap();
@@ -307,10 +306,7 @@ fn the_primarys_data_is_never_replaced() {
     begin_reclone(&world);
     assert!(world.journal().emitted_events().contains(&EventReason::RecloneRejected));
     assert_eq!(
-        (
-            world.group().annotation(RECLONE_SITE),
-            world.group().base.status.reclone
-        ),
+        (world.group().annotation(RECLONE_SITE), world.group().status.reclone),
         (None, None)
     );
     assert!(world.journal().role_changes(SOURCE).is_empty());
@@ -336,7 +332,7 @@ fn a_stopped_receiver_does_not_skip_the_second_copy_check() {
             .state()
             .change(PEER, |server| server.channels[0].io_started = false);
         step(&world);
-        let reclone = world.group().base.status.reclone.unwrap();
+        let reclone = world.group().status.reclone.unwrap();
         assert_eq!(reclone.phase, phase, "{reclone:#?}");
         if !has_copy {
             assert!(reclone.message.contains("the only replica that has"), "{reclone:#?}");

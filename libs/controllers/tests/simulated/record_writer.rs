@@ -11,9 +11,8 @@ use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::fixture::{SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::{Event, Fault, FaultPoint, Journal, Kind, World, WorldBuilder, Writer};
 use bloodraven_types::fact::{CaughtUp, Drained, Fenced, Requested};
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    Command, Epoch, EventReason, Fact, ObjectUid, Outcome, Phase, Reason, Revision, RunRef, SiteName, SiteState,
+    Command, Epoch, EventReason, Fact, Group, ObjectUid, Outcome, Phase, Reason, Revision, RunRef, SiteName, SiteState,
     Timestamp, annotation,
 };
 use futures::FutureExt as _;

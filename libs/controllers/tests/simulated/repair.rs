@@ -18,10 +18,9 @@ use bloodraven_sim::server::{Link, Server};
 use bloodraven_sim::{Fault, Kind, World, WorldBuilder, WorldState};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord, SidecarSpec};
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    ConfigDuration, EventReason, HolderIdentity, LeaseDuration, LeaseEpoch, Phase, SiteName, SiteRole, StepState,
-    Timestamp,
+    ConfigDuration, EventReason, Group, HolderIdentity, LeaseDuration, LeaseEpoch, Phase, SiteName, SiteRole,
+    StepState, Timestamp,
 };
 
 use crate::common::{after, application, hang_server, make_target_writable};
@@ -67,7 +66,7 @@ fn assert_unchanged(world: &World) {
     let openings = [SOURCE, TARGET, PEER, READER].map(|site| world.journal().count_applied(site, Kind::OpenForWrites));
     assert_eq!(openings, [0; 4]);
     let group = world.group();
-    assert_eq!((holder(&group), group.base.status.reassert), (Claim::Free, None));
+    assert_eq!((holder(&group), group.status.reassert), (Claim::Free, None));
 }
 
 /// The named primary is made writable on live evidence, under the claim and the role lock, and the claim is released
@@ -80,7 +79,7 @@ fn the_named_primary_is_made_writable() {
     assert_eq!(named.site, SiteName::new(SOURCE));
     let group = world.group();
     assert_eq!((holder(&group), group.epoch()), (Claim::Free, epoch.next()));
-    let done = group.base.status.reassert.unwrap();
+    let done = group.status.reassert.unwrap();
     assert_eq!(
         (done.state, done.server_uuid, done.run_id),
         (StepState::Applied, uuid_of(SOURCE), None)
@@ -230,7 +229,7 @@ fn a_lost_claim_stops_the_repair() {
             0,
             "{point:?}"
         );
-        let kind = world.group().base.status.claim.unwrap().kind;
+        let kind = world.group().status.claim.unwrap().kind;
         assert_eq!(kind, Some(ClaimKind::Emergency));
     }
     let world = fenced_world();
@@ -249,7 +248,7 @@ fn a_failed_reassert_counts_toward_the_rate_limit() {
     assert!(matches!(try_reassert(&world), Err(Blocked::Server(_))));
     let group = world.group();
     assert_eq!(holder(&group), Claim::Free);
-    assert_eq!(group.base.status.reassert.unwrap().state, StepState::Intended);
+    assert_eq!(group.status.reassert.unwrap().state, StepState::Intended);
     assert!(
         !world
             .journal()

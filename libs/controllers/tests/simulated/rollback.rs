@@ -170,7 +170,7 @@ fn two_writers_cause_a_hold() {
     make_source_writable(&world);
     make_target_writable(&world);
     assert_ends(&world, ManualRecoveryRequired, ForeignWritable, &[], &[]);
-    let hold = world.group().base.status.planned_failover_hold.unwrap();
+    let hold = world.group().status.planned_failover_hold.unwrap();
     assert_eq!(hold.ambiguous_sites, [SiteName::new(SOURCE), SiteName::new(TARGET)]);
 
     let world = rollback_from_lag_wait(SourceUnfenced);

@@ -5,8 +5,7 @@ use std::time::Duration;
 use bloodraven_ports::PodRole;
 use bloodraven_sim::fixture::{SOURCE, TARGET};
 use bloodraven_sim::{Event, Kind, Plan, Processes, World, WorldBuilder, Writer};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, SiteName, annotation};
+use bloodraven_types::{Group, Outcome, Phase, SiteName, annotation};
 
 use crate::common::ending;
 

@@ -67,12 +67,12 @@ fn writes_wait_once_enough_sites_acknowledge() {
     assert_eq!(run_pass(&world, SOURCE).unwrap(), None);
     assert!(is_source_waiting_for_acks(&world));
     assert_eq!(
-        world.group().base.status.semi_sync.unwrap().in_force,
+        world.group().status.semi_sync.unwrap().in_force,
         None,
         "it was not seen yet"
     );
     assert_eq!(run_pass(&world, SOURCE).unwrap(), None);
-    let in_force = world.group().base.status.semi_sync.unwrap().in_force.unwrap();
+    let in_force = world.group().status.semi_sync.unwrap().in_force.unwrap();
     assert_eq!((in_force.server_uuid, in_force.wait_count), (uuid_of(SOURCE), 2));
 }
 

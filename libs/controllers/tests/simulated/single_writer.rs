@@ -43,7 +43,7 @@ fn a_second_writer_causes_a_hold() {
         );
         let group = apply_fact(&world, fact);
         assert_eq!(ending(&group), (Outcome::ManualRecoveryRequired, Some(ForeignWritable)));
-        let hold = group.base.status.planned_failover_hold.unwrap();
+        let hold = group.status.planned_failover_hold.unwrap();
         assert!(hold.ambiguous_sites.contains(&SiteName::new(writer)), "{hold:?}");
         assert!(world.journal().role_changes(writer).is_empty(), "{writer}");
         assert!(world.journal().role_changes(TARGET).ends_with(&[Kind::OpenForWrites]));

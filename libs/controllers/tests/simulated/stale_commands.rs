@@ -7,8 +7,7 @@ use bloodraven_sim::fixture::{PEER, SOURCE, TARGET};
 use bloodraven_sim::{Event, Fault, FaultPoint, Kind, World};
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, Reason, SiteName};
+use bloodraven_types::{Group, Phase, Reason, SiteName};
 
 use crate::common::{advance_revision, after, before, execute_command, first_hand_command, world_in_phase};
 use crate::rollback::{rollback_from_gate, rollback_from_lag_wait};

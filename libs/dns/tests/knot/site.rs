@@ -1,12 +1,12 @@
 //! Fixture: a name server, a group published on it, and helpers to inspect both.
 
-use bloodraven_crd::latest::read;
+use bloodraven_crd::read;
 use bloodraven_dns::DnsUpdates;
 use bloodraven_lab::{Lab, LabOptions};
 use bloodraven_ports::{DnsKeys, PublicationError, ValidityCheck, always_valid};
 use bloodraven_service::SystemClock;
+use bloodraven_types::Group;
 use bloodraven_types::group::DnsUpdateSpec;
-use bloodraven_types::latest::Group;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 

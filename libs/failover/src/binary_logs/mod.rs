@@ -15,7 +15,7 @@ mod needs;
 pub mod problems;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 pub use needs::Needs;
 
@@ -27,7 +27,7 @@ const MAX_FILES_PER_PASS: usize = 64;
 
 /// Whether the group's sidecars purge binary logs.
 pub fn is_enabled(group: &Group) -> bool {
-    let spec = group.added_spec.binary_logs.as_ref();
+    let spec = group.spec.binary_logs.as_ref();
     spec.is_some_and(|spec| spec.auto_purge)
 }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use crate::fitness::status_of;
 use crate::ownership::claim::{self, Claim};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::binary_logs::BinaryLogReport;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::{AddedEventReason, BinaryLogReport, Group};
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{EventReason, Group, SiteName, SiteState};
 
 pub use crate::fitness::code::{
     BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED, TRANSACTIONS_PURGED as PURGED,
@@ -84,10 +84,10 @@ fn check_purged(group: &Group, site: &SiteStatus, purged: &GtidSet) -> Option<Si
 }
 
 /// The Event for a problem that the recorded status did not have.
-pub fn event(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(AddedEventReason, String)> {
+pub fn event(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(EventReason, String)> {
     [
-        (AT_RISK, AddedEventReason::BinaryLogsAtRisk),
-        (PURGED, AddedEventReason::NeededBinaryLogsPurged),
+        (AT_RISK, EventReason::BinaryLogsAtRisk),
+        (PURGED, EventReason::NeededBinaryLogsPurged),
     ]
     .into_iter()
     .filter(|(code, _)| before.is_none_or(|before| !has_problem(&before.problems, code)))

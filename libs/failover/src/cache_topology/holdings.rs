@@ -4,9 +4,8 @@
 //! (X-CCH-01): either they share a replication ID, or the master has at least as many keys.
 
 use crate::view::primary;
-use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::plan::{CacheProbe, is_empty};
 use super::view::View;

@@ -26,8 +26,8 @@ mod view;
 mod warnings;
 
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
-use bloodraven_types::latest::{Group, SnapshotState};
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::cache_snapshot::SnapshotState;
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use leader::MasterState;
 pub use pairing::{Pairing, evaluate_pairing};

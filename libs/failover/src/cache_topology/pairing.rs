@@ -2,8 +2,7 @@
 
 use bloodraven_types::cache::CacheObstacleKind::{AtTarget, Lasting, Temporary};
 use bloodraven_types::cache::{CacheEngine, CacheObstacle, CacheObstacleKind, CacheReport, StaleReason};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::plan::{CacheProbe, CacheProbes, is_ready_replica};
 use super::roles::{is_attached, is_replica_of};

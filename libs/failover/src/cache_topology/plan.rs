@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_types::cache::{CacheObservation, CacheReport, CacheSiteRole, DragonflyStatus};
-use bloodraven_types::latest::CacheSnapshot;
+use bloodraven_types::cache_snapshot::CacheSnapshot;
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{EventReason, SiteName};
 

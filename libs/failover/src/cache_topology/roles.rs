@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheLink, CacheObservation, CacheReport, CacheRole, CacheSiteRole, CacheSiteStatus};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::completeness::{is_behind, may_be_ahead};
 use super::holdings::best_replica;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::CacheRole;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, SiteName, StepState, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, SiteName, StepState, Timestamp};
 
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheTopology, is_ready_replica};
 use super::view::View;

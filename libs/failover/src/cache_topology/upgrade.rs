@@ -8,9 +8,9 @@
 //! The replicas keep running until the restarted master has proved that it has their data. Ending the claim is therefore
 //! the whole rollback, at any step: the usual rules then replace a master that is down or has lost data.
 
-use bloodraven_types::SiteName;
+use bloodraven_types::cache_snapshot::{CacheSnapshot, SnapshotState};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::{CacheSnapshot, Group, SnapshotState};
+use bloodraven_types::{Group, SiteName};
 
 use super::leader::MasterState;
 use crate::ownership::claim::{self, Claim};
@@ -30,7 +30,7 @@ pub fn upgraded_site(group: &Group) -> Option<&SiteName> {
 
 /// The snapshot of the upgrade that holds the claim.
 pub fn current_snapshot(group: &Group) -> Option<&CacheSnapshot> {
-    let snapshot = group.added_status.cache_snapshot.as_ref()?;
+    let snapshot = group.status.cache_snapshot.as_ref()?;
     (upgraded_site(group).is_some() && snapshot.epoch == group.epoch()).then_some(snapshot)
 }
 

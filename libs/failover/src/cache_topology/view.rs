@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_types::cache::{CacheObservation, CacheReport, CacheSiteStatus, DragonflyStatus, StaleReason};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteRole, Timestamp};
 
 use super::plan::{CacheProbe, CacheProbes};
 

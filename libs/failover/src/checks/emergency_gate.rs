@@ -4,9 +4,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use crate::checks::gtids::executed_or_received;
 use crate::checks::judge::{self, ProbeResults};

@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::{Granted, Waiting};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Reason, ServerUuid, SiteName, SiteRole, WaitReason};
+use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
 
 use crate::checks::SitePair;
 use crate::checks::gtids;

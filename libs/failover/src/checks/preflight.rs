@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{Check, Severity};
 use bloodraven_types::fact::{Granted, Waiting};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{BlockerKind, BlockingSession, EventStatus, ServerExamination};
 use bloodraven_types::preflight::{Finding, MissingRight, Rights};
 use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{SiteName, WaitReason, Warning};
+use bloodraven_types::{Group, SiteName, WaitReason, Warning};
 
 use crate::checks::SitePair;
 use crate::checks::channel_tls;

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::{Group, SiteName};
 
 use crate::fitness::must_respond;
 

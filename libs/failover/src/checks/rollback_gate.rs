@@ -2,11 +2,10 @@
 //! lifted.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::{Group, SiteName};
 
 use crate::checks::gtids::executed_or_received;
 use crate::checks::judge::{self, ProbeResults};

@@ -4,8 +4,7 @@
 use std::cmp::Reverse;
 
 use bloodraven_types::enums::RecoveryState;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 
 use super::assessment::{Assessment, Survey, obstacle_to_promotion};
 use super::plan::Plan;

@@ -5,9 +5,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use crate::fitness::{self, code};
 use crate::lineage::{self, Defect, History, SiteData, Standing};

@@ -10,8 +10,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidateStatus, EmergencyFailover, EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason, Unpromotable};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use super::advice::suggest_way_out;
 use super::assessment::{Assessment, MAX_GTID_SET_BYTES, Survey, describe_transactions, union};

@@ -12,10 +12,9 @@ use bloodraven_types::emergency::{
 };
 use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::Promotion;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EventReason, ServerUuid, SiteName, StepState, Timestamp};
+use bloodraven_types::{EventReason, Group, ServerUuid, SiteName, StepState, Timestamp};
 
 use super::choice::{self, Choice};
 use super::known;

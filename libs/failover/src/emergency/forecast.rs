@@ -14,10 +14,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, LeaseSight, PrimaryLost, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ConfigDuration, RunId, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, RunId, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::assessment::Survey;
 use super::choice::{Choice, Selection, select};

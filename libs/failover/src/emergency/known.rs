@@ -6,9 +6,8 @@
 //! that an earlier survey saw there is missing.
 
 use bloodraven_gtid::{GtidSet, ParseGtidError};
-use bloodraven_types::SiteName;
 use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, Surveyed};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::assessment::{Assessment, Survey, describe_transactions, union};
 use crate::durability::{self, Quorum};

@@ -1,10 +1,9 @@
 //! Reports the data that an emergency failover lost.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
 use bloodraven_types::emergency::{CandidatePromoted, EmergencyFailover};
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::known;

@@ -27,8 +27,7 @@ mod survey;
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{EmergencyFailover, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{RunId, SiteName, Timestamp, annotation};
+use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
 
 use self::record::{end_run, illegal_input};
 use crate::restore;

@@ -9,10 +9,9 @@ use bloodraven_types::emergency::{
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::DnsPublication;
-use bloodraven_types::{EventReason, SiteName, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
 
 use super::choosing::survey_again;
 use super::loss::{describe_hidden_loss, record_loss};

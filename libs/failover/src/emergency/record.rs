@@ -7,8 +7,7 @@ use bloodraven_types::emergency::{
 use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::{Fact, Published};
 use bloodraven_types::group::ClaimStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, RunId, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, RunId, Timestamp, Warning};
 
 use crate::ownership::claim::has_claim;
 use crate::step::{Effect, Step, Verdict, Write};

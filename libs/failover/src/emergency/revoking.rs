@@ -1,13 +1,12 @@
 //! The `Revoking` and `WaitingForLease` phases: from taking the claim to the proof that the former primary has stopped.
 
-use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::EMERGENCY_CONFIRM_STOPPED;
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{
     EmergencyFailover, EmergencyLease, EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped,
 };
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 use super::record::{clear_wait, record_wait as wait_on, write_next_revision};
 use crate::step::Verdict;

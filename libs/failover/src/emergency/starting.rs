@@ -3,8 +3,7 @@
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimKind, GroupStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Epoch, EventReason, Revision, RunId, SiteName, Timestamp, annotation};
+use bloodraven_types::{Epoch, EventReason, Group, Revision, RunId, SiteName, Timestamp, annotation};
 
 use super::advice::suggest_from_status;
 use super::record::{add_event, clear_wait, record_wait};

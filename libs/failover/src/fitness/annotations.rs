@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA, PAUSED_SITES};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::escape_controls;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::code;
 

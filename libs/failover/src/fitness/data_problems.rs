@@ -1,11 +1,10 @@
 //! Selects the problems that must survive the deletion of the group's object, as in a GitOps prune. No server shows that
 //! a filter once made it skip rows, so a group that is applied again would otherwise promote it.
 
-use bloodraven_types::SiteName;
-use bloodraven_types::Timestamp;
+use bloodraven_types::data_problems::{DataProblems, ServerProblems};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::{DataProblems, Group, ServerProblems};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::{code, is_persistent, skips_changes};
 use crate::standby;

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::status_of;
 

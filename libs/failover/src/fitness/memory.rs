@@ -7,9 +7,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
 use super::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
 use crate::lineage::tombstones;

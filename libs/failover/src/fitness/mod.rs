@@ -26,8 +26,7 @@ mod unlogged;
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName, SiteRole};
 
 pub use crate::view::recorded::status_of;
 pub use annotations::is_paused;

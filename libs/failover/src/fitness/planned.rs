@@ -2,14 +2,13 @@
 //! findings.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
 use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::text::counted;
+use bloodraven_types::{Group, SiteName};
 
 use super::rules::channels::options_statement;
 use super::settings::{Settings, assess};

@@ -1,10 +1,9 @@
 //! Turns the [rules] that a server's settings violate into the problems of its site.
 
-use bloodraven_types::SiteName;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ChannelSettings;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::rules::{self, channels};
 

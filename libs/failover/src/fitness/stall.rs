@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
-use bloodraven_types::Timestamp;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 
 use super::code;
 

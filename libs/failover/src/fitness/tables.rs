@@ -1,8 +1,7 @@
 //! Decides when a replica's tables are compared with the primary's: once for each server that is not a known full copy.
 
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ServerUuid, SiteName, SiteState};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteState};
 
 use super::{skips_changes, status_of};
 use crate::ownership::claim::{self, Claim};

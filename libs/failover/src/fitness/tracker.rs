@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
-use bloodraven_types::latest::{DataProblems, Group};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::full_copy::FullCopies;
 use super::memory::{ProblemHistory, Subject};

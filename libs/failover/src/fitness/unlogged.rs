@@ -1,9 +1,8 @@
 //! The problem of a primary on which a session may have written without binary logging, as loading a dump does.
 
-use bloodraven_types::SiteName;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::{annotations, code};
 

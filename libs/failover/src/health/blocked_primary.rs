@@ -9,8 +9,7 @@ use std::time::Duration;
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::fitness::{self, Stall};
 use crate::health::detection::SiteDetector;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
 use super::detection::{LastPrimary, SiteDetector};
 use crate::fitness::{self, Tracker, code};

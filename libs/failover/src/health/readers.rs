@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 
 use super::detection::{PrimaryState, SiteDetector};
 use super::topology::{can_serve_reads, is_unfit_for_reads};

@@ -3,8 +3,7 @@
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
 
 use crate::fitness::{self, code};
 use crate::standby;

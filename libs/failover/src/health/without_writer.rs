@@ -15,8 +15,7 @@ use std::time::Duration;
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupSpec, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, GroupSpec, SiteName, SiteRole, SiteState};
 
 use crate::health::detection::{LastPrimary, PrimaryState, SiteDetector};
 use crate::ownership::claim::{self, Claim};

@@ -15,8 +15,7 @@ pub mod tombstones;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{HolderIdentity, ServerUuid, SiteName};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
 use crate::fitness;
 use crate::status::history;

@@ -1,9 +1,8 @@
 //! Maintains `status.lineage`.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{EmergencyFailover, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, SiteState};
 
 use crate::fitness;
 use crate::ownership::claim::{self, Claim};

@@ -9,10 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_types::annotation;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, HELD_CONDITION};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EndedRun, EventReason, GroupStatus, RunId, TerminalMarker, Timestamp};
+use bloodraven_types::{EndedRun, EventReason, Group, GroupStatus, RunId, TerminalMarker, Timestamp, annotation};
 
 use crate::planned::marked;
 use crate::step::{Effect, Input, Step, Write};

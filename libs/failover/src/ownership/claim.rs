@@ -5,9 +5,8 @@ use std::fmt;
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::emergency::EmergencyFailover;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, HELD_CONDITION};
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    EndedRun, Epoch, Outcome, Phase, PlannedFailover, Reason, RunId, RunRef, TerminalMarker, Timestamp,
+    EndedRun, Epoch, Group, Outcome, Phase, PlannedFailover, Reason, RunId, RunRef, TerminalMarker, Timestamp,
 };
 
 use crate::status::history;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, Epoch, ObjectUid, Phase, RunId, SiteName, Timestamp};
+use bloodraven_types::{ConfigDuration, Epoch, Group, ObjectUid, Phase, RunId, SiteName, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold;

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use bloodraven_types::enums::UnstableReason;
 use bloodraven_types::hold::{DeploymentHold, HOLD_DURATION_BOUNDS, StandingHold};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ObjectUid, Phase, ResourceVersion, Timestamp};
+use bloodraven_types::{Group, ObjectUid, Phase, ResourceVersion, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::planned::settlement::{Settlement, evaluate_settlement};

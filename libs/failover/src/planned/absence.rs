@@ -1,9 +1,8 @@
 //! Handles a topology manager that is unavailable during a run (PF-DUR-09, PF-ADM-12).
 
 use bloodraven_types::annotation::{self, RunSince};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{PlannedFailover, Promotion};
-use bloodraven_types::{EventReason, Outcome, Phase, Reason, StepState, Timestamp, WaitReason};
+use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, WaitReason};
 
 use super::ending::{self, RunEnd};
 use super::stage::{PromotionStage, promotion_stage};

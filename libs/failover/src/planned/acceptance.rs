@@ -1,9 +1,8 @@
 //! Creates the initial record and settings of a run, and checks the failover cooldown.
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Settings};
-use bloodraven_types::{Phase, Reason, Revision, RunId, Timestamp};
+use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
 
 use super::refusal::Refusal;
 use super::termination::{is_primary_terminating, limit_cache_wait};

@@ -5,9 +5,8 @@ use bloodraven_types::command::{Command, ProbeGrant};
 use bloodraven_types::enums::OnCooldown;
 use bloodraven_types::fact::Granted;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Admission, ClaimBaseline, Fence, PlannedFailover};
-use bloodraven_types::{EventReason, Phase, Reason, StepState, Timestamp, WaitReason, Warning};
+use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp, WaitReason, Warning};
 
 use super::deferral::Deferral;
 use super::refusal::Refusal;

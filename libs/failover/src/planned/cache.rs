@@ -7,11 +7,10 @@ use bloodraven_types::cache::{CachePromotionResult, CacheSiteRole, DragonflyStat
 use bloodraven_types::command::{Command, SyncCache, TakeOverCache};
 use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::fact::{CacheFailed, CacheOffset, CacheSynced, CacheTakenOver};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{
     DragonflyRun, DragonflySettings, OffsetState, PlannedFailover, Sessions, Takeover, TakeoverMethod,
 };
-use bloodraven_types::{EventReason, Phase, Reason, StepState, Timestamp};
+use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp};
 
 use super::ending::{end_inconsistent, roll_back};
 use super::executing::record_promotion_intent;

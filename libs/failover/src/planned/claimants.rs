@@ -1,8 +1,7 @@
 //! Decides whether a planned failover waits for another claim holder or is rejected because of it.
 
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reason, SiteName, WaitReason};
+use bloodraven_types::{Group, Reason, SiteName, WaitReason};
 
 use super::refusal::Refusal;
 use crate::ownership::claim::{self, Claim};

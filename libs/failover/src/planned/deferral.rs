@@ -7,9 +7,8 @@
 
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::enums::{DeferReason, OnCooldown};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Admission, PlannedFailover};
-use bloodraven_types::{EventReason, Phase, Reason, Timestamp, WaitReason, bounds};
+use bloodraven_types::{EventReason, Group, Phase, Reason, Timestamp, WaitReason, bounds};
 
 use super::refusal::Refusal;
 use super::settlement::{Settlement, evaluate_settlement};

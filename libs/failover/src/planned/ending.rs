@@ -4,10 +4,9 @@ use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, Condition, FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold,
 };
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
-use bloodraven_types::{EventReason, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
 
 use super::promoting;
 use crate::lineage;

@@ -3,10 +3,9 @@
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{AwaitCatchUp, Command, DrainSource, FenceSource};
 use bloodraven_types::fact::{CaughtUp, Drained, Fenced, NamedSession};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{DragonflyRun, Drain, Fence, LagWait, PlannedFailover, Promotion};
 use bloodraven_types::text::counted;
-use bloodraven_types::{EventReason, Phase, Reason, ServerUuid, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, Phase, Reason, ServerUuid, StepState, Timestamp, Warning};
 
 use super::ending::{end_inconsistent, roll_back};
 use crate::deadlines;

@@ -4,10 +4,9 @@
 //! Everything is derived from the record, so a restarted process reaches the same result (PF-HEA-01, PF-HEA-03).
 
 use bloodraven_types::group::{FailoverRecord, UnattributedFence, UnconfirmedPromotion};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{PlannedFailover, RunResult};
 use bloodraven_types::{
-    EndedRun, Outcome, Reason, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, Warning,
+    EndedRun, Group, Outcome, Reason, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, Warning,
 };
 
 use crate::status::history;

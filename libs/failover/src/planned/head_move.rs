@@ -1,8 +1,7 @@
 //! A planned failover in a standby. There are no writes to stop, so the whole run is one write that names the new head.
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Reason, RunId, Timestamp};
+use bloodraven_types::{Group, Outcome, Reason, RunId, Timestamp};
 
 use super::ending::{self, RunEnd};
 use super::refusal::Refusal;

@@ -1,9 +1,8 @@
 //! Conditions that end or roll back a run in any phase, before its input is processed: a removed site, a concurrent
 //! failover, or an inconsistent record.
 
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{PlannedFailover, Rollback};
-use bloodraven_types::{Outcome, Reason, Timestamp};
+use bloodraven_types::{Group, Outcome, Reason, Timestamp};
 
 use super::ending::{self, RunEnd, may_have_written, outcome_without_probe, roll_back};
 use super::stage::{PromotionStage, promotion_stage};

@@ -2,8 +2,7 @@
 //! access to any server (PF-DUR-10).
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Outcome, Phase, Reason, RunId, SiteName, Timestamp};
+use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, Timestamp};
 
 use super::acceptance;
 use super::ending::{self, MANUAL_RECOVERY_ADVICE, RunEnd};

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::annotation;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{PlannedFailover, RunResult};
-use bloodraven_types::{EndedRun, EventReason, Outcome, StepState, TerminalMarker, Timestamp, Warning};
+use bloodraven_types::{
+    EndedRun, EventReason, Group, Outcome, StepState, TerminalMarker, Timestamp, Warning, annotation,
+};
 
 use super::ending::{self, RunEnd};
 use super::stage::{PromotionStage, promotion_stage};

@@ -27,11 +27,9 @@ pub mod stall;
 pub mod termination;
 pub mod triggers;
 
-use bloodraven_types::annotation;
 use bloodraven_types::command::Command;
 use bloodraven_types::enums::DeferReason;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, PlannedFailover, TerminalMarker, Timestamp};
+use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp, annotation};
 
 use crate::ownership::{automation_hold, claim};
 use crate::status::outage;

@@ -2,9 +2,8 @@
 
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::{Check, WaitReason};
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::{Reason, Timestamp, bounds};
+use bloodraven_types::{Group, Reason, Timestamp, bounds};
 
 use super::acceptance;
 use super::refusal::Refusal;

@@ -8,9 +8,8 @@ use std::time::Duration;
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::command::{Command, PromoteTarget, PublishAuthority};
 use bloodraven_types::fact::{Promoted, PromotionFailed, PromotionReach, Published};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{DnsPublication, PlannedFailover, Promotion};
-use bloodraven_types::{EventReason, Outcome, Phase, Reason, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, Warning};
 
 use super::ending::{self, RunEnd, end_inconsistent, roll_back};
 use super::stage::{PromotionStage, promotion_stage};

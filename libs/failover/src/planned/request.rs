@@ -3,10 +3,10 @@
 use bloodraven_types::annotation::{self, PlannedFailoverRequest, RequestError};
 use bloodraven_types::enums::{DeferReason, OnCooldown};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{
-    EventReason, Outcome, Phase, Reason, RunId, SiteName, SiteRole, SiteState, Timestamp, WaitReason, Warning, bounds,
+    EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, SiteRole, SiteState, Timestamp, WaitReason, Warning,
+    bounds,
 };
 
 use super::acceptance::{check_cooldown, cooldown_detail, effective_settings, new_run};

@@ -2,9 +2,8 @@
 
 use bloodraven_types::command::{Command, RestoreTarget, UnfenceSource};
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{PlannedFailover, Rollback, RollbackTarget};
-use bloodraven_types::{Outcome, Reason, Timestamp, Warning};
+use bloodraven_types::{Group, Outcome, Reason, Timestamp, Warning};
 
 use super::ending::{self, RunEnd, end_inconsistent, is_fence_attributable};
 use crate::deadlines;

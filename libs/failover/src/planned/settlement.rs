@@ -1,7 +1,6 @@
 //! Determines whether the status is reliable. During a failover it shows the sites in transitional states.
 
-use bloodraven_types::latest::Group;
-use bloodraven_types::{PlannedFailover, Timestamp};
+use bloodraven_types::{Group, PlannedFailover, Timestamp};
 
 use crate::deadlines;
 use crate::status::history;

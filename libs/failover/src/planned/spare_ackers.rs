@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::group::GroupStatus;
-use bloodraven_types::latest::{Group, SpareAckers};
-use bloodraven_types::{Outcome, Phase, PlannedFailover, SiteName, SiteRole, SiteSpec};
+use bloodraven_types::group::{GroupStatus, SpareAckers};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, SiteName, SiteRole, SiteSpec};
 
 use crate::view::primary;
 use crate::{durability, fitness};
@@ -55,20 +54,21 @@ pub fn abandoned_targets(group: &Group) -> impl Iterator<Item = &SiteSpec> {
 /// The spares of the runs that [`abandoned_targets`] covers.
 pub(crate) fn recorded(group: &Group) -> Option<&SpareAckers> {
     let run = run_without_promotion(group)?;
-    let spares = group.added_status.spare_ackers.as_ref();
+    let spares = group.status.spare_ackers.as_ref();
     spares.filter(|spares| spares.run_id == run.run_id)
 }
 
-/// The group to write `next` with, if that status begins a run that inherits spares. The new run replaces the only proof that
+/// `next` with the earlier spares, if it begins a run that inherits spares. The new run replaces the only proof that
 /// the previous one promoted nothing, possibly before its spares have returned.
-pub fn hand_over(group: &Group, next: &GroupStatus) -> Option<Group> {
+pub fn hand_over(group: &Group, next: &GroupStatus) -> Option<GroupStatus> {
     let run = next.planned_failover.as_ref()?.run_id;
     let mut spares = recorded(group).filter(|spares| spares.run_id != run)?.clone();
     let targets: BTreeSet<SiteName> = abandoned_targets(group).map(|site| site.name.clone()).collect();
     (spares.run_id, spares.earlier_targets) = (run, Vec::from_iter(targets));
-    let mut group = group.clone();
-    group.added_status.spare_ackers = Some(spares);
-    Some(group)
+    Some(GroupStatus {
+        spare_ackers: Some(spares),
+        ..next.clone()
+    })
 }
 
 /// The latest run, if it has promoted nothing and no failover has followed it.

@@ -1,8 +1,7 @@
 //! Derives the stage of a planned promotion from the failover record and the confirmation annotation.
 
-use bloodraven_types::Timestamp;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
+use bloodraven_types::{Group, Timestamp};
 
 use crate::ownership::claim;
 use crate::status::history;

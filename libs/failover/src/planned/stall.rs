@@ -8,10 +8,11 @@
 use std::time::Duration;
 
 use bloodraven_types::annotation::{self, RunSince};
-use bloodraven_types::latest::Group;
 use bloodraven_types::marker::SCHEMA_VERSION;
 use bloodraven_types::record::{PlannedFailover, RunResult};
-use bloodraven_types::{EndedRun, GroupStatus, Outcome, Phase, Reason, SiteName, TerminalMarker, Timestamp, Warning};
+use bloodraven_types::{
+    EndedRun, Group, GroupStatus, Outcome, Phase, Reason, SiteName, TerminalMarker, Timestamp, Warning,
+};
 
 use super::stage::{PromotionStage, promotion_stage};
 use super::{ending, marked};

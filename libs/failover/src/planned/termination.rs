@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::record::DragonflySettings;
-use bloodraven_types::{ConfigDuration, SiteName, SiteRole, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};

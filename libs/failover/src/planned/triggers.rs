@@ -7,9 +7,8 @@ use std::time::Duration;
 use bloodraven_types::annotation::{
     CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY,
 };
-use bloodraven_types::latest::Group;
 use bloodraven_types::scheduled_failover::ScheduledFailover;
-use bloodraven_types::{ConfigDuration, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
+use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
 
 use super::termination::{HANDOVER_TIMEOUT, TARGET_LOCK_TIMEOUT};
 use super::{Refusal, validate};

@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use crate::durability;
 use crate::fitness::{self, code};

@@ -24,8 +24,7 @@ use std::time::Duration;
 
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, EventReason, RunId, SiteName, SiteRole, Timestamp, WriteLease};
+use bloodraven_types::{EmergencyFailover, EventReason, Group, RunId, SiteName, SiteRole, Timestamp, WriteLease};
 
 use crate::health::detection::PrimaryState;
 use crate::health::without_writer::debounce_period;

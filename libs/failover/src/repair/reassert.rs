@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::{GroupStatus, SiteSpec};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{
-    HolderIdentity, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease,
+    Group, HolderIdentity, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease,
 };
 
 use crate::checks::judge::ProbeResults;

@@ -29,10 +29,9 @@ pub mod reservation;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase, RecoveryState};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
+use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
 
 pub use self::donors::may_donate;
 use self::error::ConsentError;

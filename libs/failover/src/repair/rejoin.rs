@@ -6,10 +6,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, emergency_choice};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, DivergentTail, EventReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::rejoin::RejoinPolicy;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, SiteName, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
 
 use crate::planned::follow_up;
 

@@ -8,8 +8,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{DivergentTail, Durability, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{RunId, ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{Group, RunId, ServerUuid, SiteName, Timestamp};
 
 use super::rejoin::is_automatic;
 use super::tail::replacing_failover;

@@ -5,10 +5,9 @@
 //! `REPLICA_SIDE_DISABLED`, including those that an administrator disabled on the primary. The former primary shows
 //! which events were enabled, and the record is used if it does not respond.
 
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{EventStatus, ScheduledEvent};
 use bloodraven_types::schedule::EventSchedule;
+use bloodraven_types::{Group, SiteName};
 
 use crate::repair;
 use crate::standby;

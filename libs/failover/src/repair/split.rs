@@ -1,7 +1,6 @@
 //! Split-brain resolution: chooses which of several writable sites to keep (PF-TOP-02).
 
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName, SiteRole};
 
 use crate::planned::follow_up;
 use crate::status::history;

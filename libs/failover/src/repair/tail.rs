@@ -4,10 +4,9 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{DivergentTail, EmergencyOutcome};
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{EmergencyFailover, SiteName, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
 
 use crate::fitness::{self, code};
 use crate::planned::follow_up;

@@ -1,9 +1,9 @@
 //! The statements that change a replica, and the sequences that several procedures share.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::{Group, SourceSpec};
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{SiteName, SiteSpec};
+use bloodraven_types::{Group, SiteName, SiteSpec};
 
 use crate::durability::{self, AckDuty};
 use crate::restore::saved_channel;

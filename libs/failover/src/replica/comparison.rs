@@ -3,9 +3,9 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::source::SourceState;
 use bloodraven_types::text::counted;
-use bloodraven_types::{HolderIdentity, ServerUuid, SiteName, SiteSpec};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, SiteSpec};
 
 use super::result::ConvergenceResult;
 use crate::fitness;

@@ -1,8 +1,7 @@
 //! What a site should be, and the mandate under which it may be changed.
 
 use bloodraven_types::group::ClaimStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, RunId, RunRef, SiteName, SiteSpec};
+use bloodraven_types::{Group, Phase, RunId, RunRef, SiteName, SiteSpec};
 
 use crate::durability::{self, AckDuty};
 use crate::fitness;
@@ -74,7 +73,7 @@ impl Desired<'_> {
             Mandate::Head => {
                 holder == Claim::Free
                     && standby::is_head(group, self.name())
-                    && group.added_spec == self.group.added_spec
+                    && group.spec.source == self.group.spec.source
             }
             Mandate::Spare(id) => {
                 claim::live_run(group).is_some_and(|run| run.run_id == *id && run.phase == Phase::Admitting)

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity};
-use bloodraven_types::latest::{Group, RelayLogFiles};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::desired::Desired;
 use super::result::ConvergenceResult;

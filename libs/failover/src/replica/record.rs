@@ -1,8 +1,7 @@
 //! The changes that plans make to the status.
 
-use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus};
-use bloodraven_types::latest::{Group, SpareAckers};
-use bloodraven_types::{RunId, SiteName};
+use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus, SpareAckers};
+use bloodraven_types::{Group, RunId, SiteName};
 
 use crate::durability;
 
@@ -64,15 +63,11 @@ impl RecordChange {
             Self::Disable => (status.in_force, status.excluded) = (None, Vec::new()),
             Self::Spares(run, sites) => {
                 // A new leader adds to its predecessor's entry.
-                let earlier = next
-                    .added_status
-                    .spare_ackers
-                    .take()
-                    .filter(|spares| spares.run_id == *run);
+                let earlier = next.status.spare_ackers.take().filter(|spares| spares.run_id == *run);
                 let mut spares = earlier.unwrap_or_else(|| SpareAckers::new(*run));
                 spares.sites.retain(|site| !sites.contains(site));
                 spares.sites.extend_from_slice(sites);
-                next.added_status.spare_ackers = Some(spares);
+                next.status.spare_ackers = Some(spares);
                 return next;
             }
         }
@@ -80,7 +75,7 @@ impl RecordChange {
         unverified.dedup();
         let is_needed = status != SemiSyncStatus::default();
         next.status.semi_sync = is_needed.then_some(status);
-        next.added_status.unverified_ackers =
+        next.status.unverified_ackers =
             (is_needed && durability::wait_count(&group.spec).is_some()).then_some(unverified);
         next
     }

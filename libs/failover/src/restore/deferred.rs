@@ -1,9 +1,8 @@
 //! The sites that writes do not wait for. The topology manager reclones them, whatever `spec.replication.rejoin` is.
 
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::Group;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
-use bloodraven_types::{GroupStatus, ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteName, SiteRole};
 
 use crate::{durability, fitness};
 

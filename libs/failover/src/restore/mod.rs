@@ -11,10 +11,9 @@ use crate::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{Restore, SavedChannel};
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 /// Whether `bloodraven-backup` holds the claim for a restore, and may therefore have replaced the data of some sites.
 pub fn is_replacing_data(group: &Group) -> bool {

@@ -11,10 +11,9 @@ use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase};
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord, SiteSpec};
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{DeferredSite, Restore, SavedChannel};
-use bloodraven_types::{GroupStatus, Phase, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp};
+use bloodraven_types::{Group, GroupStatus, Phase, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp};
 
 /// Why a restore cannot go on.
 #[derive(Debug, thiserror::Error)]

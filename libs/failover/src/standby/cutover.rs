@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::{Cutover, CutoverRequest, CutoverState, Group, SourceState};
+use bloodraven_types::source::{Cutover, CutoverRequest, CutoverState, SourceState};
 use bloodraven_types::text::counted;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::head;
 use super::source::{Finding, SourceView};

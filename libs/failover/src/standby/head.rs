@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{FailoverRecord, GroupStatus};
-use bloodraven_types::latest::{Group, SourceState, WritesStopped};
-use bloodraven_types::{LeaseState, SiteName, SiteRole, SiteState, Timestamp, WriteLease};
+use bloodraven_types::source::{SourceState, WritesStopped};
+use bloodraven_types::{Group, LeaseState, SiteName, SiteRole, SiteState, Timestamp, WriteLease};
 
 use super::received::usable_transactions;
 use super::source::is_merely_ahead;

@@ -17,10 +17,10 @@ pub mod record;
 mod source;
 pub mod summary;
 
-use bloodraven_types::SiteName;
 use bloodraven_types::annotation::STANDBY;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::{Group, SourceSpec, SourceState, SourceStatus};
+use bloodraven_types::source::{SourceSpec, SourceState, SourceStatus};
+use bloodraven_types::{Group, SiteName};
 
 pub use self::source::{Finding, SourceView, compare, is_merely_ahead, series};
 use crate::status::history;
@@ -53,7 +53,7 @@ impl Mark {
     /// The annotation or, if someone has removed that, its copy in the status.
     fn of(group: &Group) -> Option<Self> {
         Self::annotated(group).or_else(|| {
-            let status = group.added_status.source.as_deref()?;
+            let status = group.status.source.as_deref()?;
             Some(if status.state == SourceState::CutOver {
                 Self::CutOver(status.generation)
             } else {
@@ -80,7 +80,7 @@ impl std::fmt::Display for Mark {
 
 /// The generation that a standby follows, or `None` if the group is no standby.
 pub fn generation(group: &Group) -> Option<u32> {
-    let wanted = group.added_spec.source.as_ref().map(|source| source.generation);
+    let wanted = group.spec.source.as_ref().map(|source| source.generation);
     match Mark::of(group) {
         None => wanted,
         Some(Mark::Following(generation)) => wanted.max(Some(generation)),
@@ -104,12 +104,12 @@ pub fn is_standby(group: &Group) -> bool {
 
 /// The source of a standby.
 pub fn source_spec(group: &Group) -> Option<&SourceSpec> {
-    group.added_spec.source.as_ref().filter(|_| is_standby(group))
+    group.spec.source.as_ref().filter(|_| is_standby(group))
 }
 
 /// The status of a standby, once the topology manager has chosen its first head.
 pub fn status(group: &Group) -> Option<&SourceStatus> {
-    let status = group.added_status.source.as_deref()?;
+    let status = group.status.source.as_deref()?;
     (generation(group) == Some(status.generation) && status.state != SourceState::CutOver).then_some(status)
 }
 

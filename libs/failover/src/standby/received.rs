@@ -1,21 +1,21 @@
 //! Tells which transactions in a head's relay log continue the group's history, also while the source cannot be read.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::{ComparedSource, Group};
 use bloodraven_types::observation::Channel;
+use bloodraven_types::source::ComparedSource;
+use bloodraven_types::{Group, SiteName};
 
 use crate::fitness;
 use crate::view::{ServerView, points_to};
 
 /// The recorded comparison. It outlasts a cutover, because a former head may return afterwards.
 pub fn last_compared(group: &Group) -> Option<&ComparedSource> {
-    group.added_status.source.as_ref()?.compared.as_ref()
+    group.status.source.as_ref()?.compared.as_ref()
 }
 
 /// The channel of a present or former head.
 pub fn outside_channel<'a>(group: &Group, server: &'a ServerView) -> Option<&'a Channel> {
-    group.added_status.source.as_ref()?;
+    group.status.source.as_ref()?;
     let is_outside = |channel: &&Channel| !group.spec.sites.iter().any(|site| points_to(channel, site));
     server.channels.first().filter(is_outside)
 }
@@ -37,7 +37,7 @@ pub fn uncompared(group: &Group, server: &ServerView, compared: Option<&Compared
         let known: GtidSet = compared.gtid_executed.parse().unwrap_or_default();
         known.uuids().fold(beyond, |rest, origin| rest.without(origin))
     };
-    let status = group.added_status.source.as_deref();
+    let status = group.status.source.as_deref();
     let harmless = status.and_then(|status| status.harmless_gtid.as_deref()?.parse().ok());
     let executed = without_own(group, server.executed.subtract(&harmless.unwrap_or_default()));
     // The comparison may have been that of another head.

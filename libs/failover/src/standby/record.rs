@@ -1,10 +1,10 @@
 //! Changes to the status of a standby.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::{ComparedSource, CutoverState, Group, SourceState, SourceStatus};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::schedule::EventSchedule;
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::source::{ComparedSource, CutoverState, SourceState, SourceStatus};
+use bloodraven_types::{Group, GroupStatus, SiteName, Timestamp};
 
 use super::source::{Finding, SourceView};
 use crate::lineage::record_promotion;
@@ -48,7 +48,7 @@ impl From<Finding> for Followed {
 pub fn begin(group: &mut Group, head: &SiteName, now: Timestamp) {
     let (before, generation) = (group.clone(), super::next_generation(group));
     let address = super::source_spec(group).map(|source| source.address());
-    group.added_status.source = Some(Box::new(SourceStatus::new(generation, address.unwrap_or_default())));
+    group.status.source = Some(Box::new(SourceStatus::new(generation, address.unwrap_or_default())));
     let status = &mut group.status;
     super::head::record(&before, status, head, None, now);
     (status.reassert, status.unconfirmed_promotion, status.unattributed_fence) = (None, None, None);
@@ -68,7 +68,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     }
     let address = super::source_spec(group).map(|source| source.address());
     let is_replaced = super::is_being_seeded(group) || crate::restore::unfinished(group).is_some();
-    let Some(status) = group.added_status.source.as_deref_mut() else {
+    let Some(status) = group.status.source.as_deref_mut() else {
         return;
     };
     if let Some(address) = address.filter(|address| *address != status.address) {
@@ -115,7 +115,7 @@ pub fn record_takeover(group: &mut Group, source: &SourceView) -> bool {
         .iter()
         .any(|site| site.server_uuid == Some(source.server_uuid));
     let stopped = group
-        .added_status
+        .status
         .source
         .as_deref_mut()
         .and_then(|status| status.writes_stopped.as_mut());
@@ -219,7 +219,7 @@ fn extend_lineage(group: &mut Group, site: &SiteName, head: &ServerView, source:
 /// Whether two versions of the status differ only in what changes with every transaction.
 pub fn is_same_apart_from_progress(before: &Group, now: &Group) -> bool {
     let steady = |group: &Group| {
-        let mut status = group.added_status.source.clone()?;
+        let mut status = group.status.source.clone()?;
         (status.gtid_executed, status.last_seen, status.missing_transactions) = (None, None, None);
         (status.awaited_gtid, status.awaited_since) = (None, None);
         status
@@ -229,13 +229,17 @@ pub fn is_same_apart_from_progress(before: &Group, now: &Group) -> bool {
         let limit = u64::from(group.spec.replication.max_lag_seconds);
         Some((status.seconds_behind_source.take() > Some(limit), status))
     };
-    before.status == now.status && steady(before) == steady(now)
+    let rest = |group: &Group| GroupStatus {
+        source: None,
+        ..group.status.clone()
+    };
+    rest(before) == rest(now) && steady(before) == steady(now)
 }
 
 /// Completes the status of a group whose annotation shows a cutover. Returns the cutover's message if that was still due.
 pub fn end(group: &mut Group) -> Option<String> {
     let is_standby = super::is_standby(group);
-    let status = group.added_status.source.as_deref_mut();
+    let status = group.status.source.as_deref_mut();
     let status = status.filter(|status| !is_standby && status.state != SourceState::CutOver)?;
     (status.state, status.seconds_behind_source, status.missing_transactions) = (SourceState::CutOver, None, None);
     status.message = "the group was cut over from this source, and ignores it".to_owned();

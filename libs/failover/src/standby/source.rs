@@ -3,8 +3,9 @@
 use std::ops::Deref;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::{Group, SourceObservation, SourceState};
+use bloodraven_types::Group;
 use bloodraven_types::requirements::Version;
+use bloodraven_types::source::{SourceObservation, SourceState};
 use bloodraven_types::text::counted;
 
 use crate::fitness;

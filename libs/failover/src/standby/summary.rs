@@ -1,6 +1,7 @@
 //! The conditions of a standby.
 
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::Group;
+use bloodraven_types::source::SourceState;
 
 use super::head;
 use crate::status::readiness::{not_ready, reason};
@@ -8,11 +9,11 @@ use crate::status::summary::ConditionState;
 
 /// The state of `Following`, for a group that has that condition.
 pub fn following(group: &Group) -> Option<ConditionState> {
-    let status = group.added_status.source.as_deref();
+    let status = group.status.source.as_deref();
     let status = if super::is_standby(group) {
         super::status(group)
     } else {
-        Some(status.filter(|status| status.state == SourceState::CutOver && group.added_spec.source.is_some())?)
+        Some(status.filter(|status| status.state == SourceState::CutOver && group.spec.source.is_some())?)
     };
     Some(status.map_or_else(
         || {

@@ -2,8 +2,7 @@
 
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 
 use super::summary;
 use crate::durability;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_types::history::RunSummary;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::RecordedOutage;
-use bloodraven_types::{SiteState, Timestamp};
+use bloodraven_types::{Group, SiteState, Timestamp};
 
 use crate::fitness::{self, code};
 use crate::view::primary;

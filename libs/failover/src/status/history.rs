@@ -1,10 +1,8 @@
 //! The durable failover record. It is stored in both the status and the annotations, and the newer copy wins.
 
-use bloodraven_types::annotation;
 use bloodraven_types::group::{FailoverRecord, GroupStatus, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::ClaimBaseline;
-use bloodraven_types::{PlannedFailover, SiteName, Timestamp};
+use bloodraven_types::{Group, PlannedFailover, SiteName, Timestamp, annotation};
 
 /// The maximum size in bytes of a fenced set stored in an annotation. Kubernetes limits an object's annotations to 256
 /// KiB in total (PF-DUR-08, report B07).

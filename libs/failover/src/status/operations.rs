@@ -5,9 +5,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::history::OperationSummary;
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Reclone, SiteName, Timestamp};
+use bloodraven_types::{Group, Reclone, SiteName, Timestamp};
 
 use crate::{fitness, restore};
 
@@ -24,7 +23,7 @@ const UNKNOWN: &str = "Unknown";
 
 /// The latest operations, newest first, including those that only their records show so far.
 pub fn latest_operations(group: &Group, now: Timestamp) -> Vec<OperationSummary> {
-    let mut history = group.added_status.operations.clone();
+    let mut history = group.status.operations.clone();
     let reclone = group
         .status
         .reclone

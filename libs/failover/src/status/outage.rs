@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_types::enums::EmergencyOutcome;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{PlannedFailover, RecordedOutage};
-use bloodraven_types::{EmergencyFailover, Outcome, Phase, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, Outcome, Phase, Timestamp};
 
 use crate::step::{Step, Verdict, Write};
 

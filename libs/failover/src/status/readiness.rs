@@ -10,8 +10,7 @@
 use std::time::Duration;
 
 use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION, GroupStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, Phase, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, Phase, Timestamp};
 
 use super::summary::{ConditionState, set_condition};
 use crate::ownership::claim;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::fitness;
 use crate::ownership::claim;

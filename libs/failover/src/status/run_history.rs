@@ -2,8 +2,7 @@
 
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome};
 use bloodraven_types::history::{RunKind, RunSummary};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, GroupStatus, Outcome, PlannedFailover, RunId, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, GroupStatus, Outcome, PlannedFailover, RunId, Timestamp};
 
 use crate::step::{Step, Verdict, Write};
 

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_types::EventReason;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{EventReason, Group};
 
 use crate::ownership::claim::{self, Claim};
 

@@ -10,11 +10,11 @@
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{
-    CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, GroupStatus,
-    READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
+    ARCHIVING_CONDITION, CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION,
+    GroupStatus, READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
 };
-use bloodraven_types::latest::{ARCHIVING_CONDITION, FOLLOWING_CONDITION, Group};
-use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::source::FOLLOWING_CONDITION;
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};

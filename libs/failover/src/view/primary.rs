@@ -13,9 +13,8 @@
 //! [re-assert](crate::repair::reassert::identify_primary).
 
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{Outcome, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
+use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 
 use super::recorded::status_of;
 use crate::ownership::claim;

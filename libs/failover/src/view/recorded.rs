@@ -1,9 +1,8 @@
 //! What the status records about a site.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::server::{InvalidGtidSet, parse};
 

@@ -6,8 +6,7 @@ use bloodraven_types::annotation::PAUSED_SITES;
 use bloodraven_types::enums::{Durability, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reclone, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, Reclone, SiteName, SiteRole, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, site};
 

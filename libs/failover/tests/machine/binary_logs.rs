@@ -3,10 +3,10 @@
 use bloodraven_failover::binary_logs::problems::{self, Reports, SiteReport};
 use bloodraven_failover::binary_logs::{Needs, Plan, Usage, kill_batch_size};
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteState;
+use bloodraven_types::binary_logs::BinaryLogReport;
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::{AddedEventReason, BinaryLogReport, Group};
+use bloodraven_types::{EventReason, Group, SiteState};
 use proptest::prelude::*;
 
 use crate::kit::groups::{FRA, IAD, PDX, at, gtids, orders, other_claim, site, status_of};
@@ -158,7 +158,7 @@ fn relay_logs_pause_the_receiver() {
 #[test]
 fn reports_become_problems_and_events() {
     let (mut group, mut report) = (lagging(), BinaryLogReport::default());
-    group.added_spec.binary_logs.get_or_insert_default().auto_purge = true;
+    group.spec.binary_logs.get_or_insert_default().auto_purge = true;
     status_of(&mut group, PDX).state = SiteState::Unreachable;
     (report.risk, report.gtid_purged) = (Some("it fills".to_owned()), Some(gtids(IAD, "1-4")));
     let reports =
@@ -168,7 +168,7 @@ fn reports_become_problems_and_events() {
     let events: Vec<_> = sites.iter().filter_map(|site| problems::event(None, site)).collect();
     assert_eq!(
         events[0],
-        (AddedEventReason::BinaryLogsAtRisk, "site \"iad\": it fills".to_owned())
+        (EventReason::BinaryLogsAtRisk, "site \"iad\": it fills".to_owned())
     );
     assert!(
         events.len() == 2 && events[1].1.ends_with("reclone orders pdx --cold"),
@@ -180,7 +180,7 @@ fn reports_become_problems_and_events() {
     group.status.sites.clone_from(&sites);
     problems::apply(&group, &Reports::new(), &mut sites);
     assert_eq!(sites, group.status.sites);
-    group.added_spec.binary_logs = None;
+    group.spec.binary_logs = None;
     problems::apply(&group, &Reports::new(), &mut sites);
     assert!(sites.iter().all(|site| site.problems.is_empty()));
 }

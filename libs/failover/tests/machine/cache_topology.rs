@@ -5,9 +5,8 @@ use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CachePromotion
 use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::{CachePhase, CachePromotion, CacheSiteRole};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::TakeoverMethod;
-use bloodraven_types::{EventReason, Phase, Reason, RunId, StepState};
+use bloodraven_types::{EventReason, Group, Phase, Reason, RunId, StepState};
 
 use crate::kit::caches::{
     Caches, attached_master, event_reasons, master, promote_action, replica, restarted, unresponsive, with_keys,
@@ -334,7 +333,7 @@ fn a_stale_master_is_left_to_an_administrator() {
 fn nothing_is_done_while_a_run_or_another_controller_owns_the_group() {
     type TakeOwnership = fn(&mut Group);
     let owners: [TakeOwnership; 3] = [
-        |group| group.status.planned_failover = World::at_phase(Phase::Draining).group.base.status.planned_failover,
+        |group| group.status.planned_failover = World::at_phase(Phase::Draining).group.status.planned_failover,
         |group| group.status.planned_failover_hold = Some(groups::hold(RunId::new(uuid::Uuid::from_u128(5)))),
         |group| group.status.claim = Some(groups::other_claim(ClaimKind::Emergency)),
     ];

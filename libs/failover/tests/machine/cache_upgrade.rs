@@ -3,8 +3,8 @@
 use bloodraven_failover::cache_topology::CacheProbe::{Gone, Loading};
 use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause};
 use bloodraven_types::cache::{CacheEngine, CachePhase};
+use bloodraven_types::cache_snapshot::{CacheSnapshot, SnapshotState};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::{CacheSnapshot, SnapshotState};
 
 use crate::kit::caches::{Caches, master, promote_action, replica, restarted, with_report};
 use crate::kit::{FRA, IAD, PDX, site};
@@ -24,7 +24,7 @@ fn saved() -> Caches {
     });
     let mut snapshot = CacheSnapshot::new(caches.group.epoch(), "one".to_owned());
     (snapshot.state, snapshot.keys) = (SnapshotState::Saved, Some(10));
-    caches.group.added_status.cache_snapshot = Some(snapshot);
+    caches.group.status.cache_snapshot = Some(snapshot);
     caches
 }
 
@@ -49,7 +49,7 @@ fn the_restarted_master_must_have_the_replicas_data() {
     let mut caches = returned(true);
     let plan = caches.poll();
     assert_eq!((Caches::sites_with_traffic(&plan), &plan.action), (vec![IAD], &None));
-    caches.group.added_status.cache_snapshot = plan.snapshot;
+    caches.group.status.cache_snapshot = plan.snapshot;
     let plan = caches.set_probe(FRA, restarted(master(9_000, "three", 0))).poll();
     let (site, master) = (site(FRA), site(IAD));
     assert_eq!(plan.action, Some(CacheAction::Attach { site, master }));

@@ -3,8 +3,7 @@
 use bloodraven_failover::ownership::claim::{self, Claim, NotLive, check_claimed, check_live, holder};
 use bloodraven_types::annotation::CONFIRMED;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Epoch, ObjectUid, Phase, Reason, Revision, RunId, RunRef};
+use bloodraven_types::{Epoch, Group, ObjectUid, Phase, Reason, Revision, RunId, RunRef};
 use uuid::Uuid;
 
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups};

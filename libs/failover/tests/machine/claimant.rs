@@ -3,8 +3,7 @@
 use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_failover::ownership::claimant::{ClaimRefusal, Claimant, expire, release, take};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, Epoch, EventReason, Outcome, Phase, Reason, RunId, WaitReason};
+use bloodraven_types::{ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, WaitReason};
 use uuid::Uuid;
 
 use crate::kit::{IAD, PDX, World, at, facts, groups, site};

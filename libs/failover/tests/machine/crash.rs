@@ -4,8 +4,7 @@ use bloodraven_failover::{Input, commands};
 use bloodraven_types::enums::OnCooldown;
 use bloodraven_types::enums::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, GroupStatus, Phase, PlannedFailover, Reason, StepState};
+use bloodraven_types::{Fact, Group, GroupStatus, Phase, PlannedFailover, Reason, StepState};
 
 use crate::kit::{IAD, World, facts, groups};
 
@@ -210,7 +209,7 @@ fn a_fact_may_be_redelivered_at_any_point() {
 #[test]
 fn a_restarted_process_reads_the_same_run() {
     for phase in Phase::ALL.iter().copied() {
-        let status = World::at_phase(phase).group.base.status;
+        let status = World::at_phase(phase).group.status;
         let text = serde_json::to_string(&status).unwrap();
         assert_eq!(serde_json::from_str::<GroupStatus>(&text).unwrap(), status, "{phase}");
     }

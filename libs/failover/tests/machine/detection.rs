@@ -10,9 +10,8 @@ use bloodraven_failover::health::host_silence::host_check_time;
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::inspection::ChannelSettings;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{GtidMode, ServerObservation};
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, server, servers, site};
 
@@ -347,10 +346,12 @@ fn losing_every_site_is_not_a_loss_of_the_primary() {
 /// probe, at 1,004 s.
 fn silent_primary(contact: i64, heartbeat_period: Option<u64>) -> Watch {
     let mut watch = Watch::healthy();
-    let mut channel = ChannelSettings::default();
-    channel.heartbeat_period = heartbeat_period.map(Duration::from_millis);
+    let channel = ChannelSettings {
+        heartbeat_period: heartbeat_period.map(Duration::from_millis),
+        ..ChannelSettings::default()
+    };
     for detector in watch.detectors.values_mut() {
-        detector.record_channel_settings(&[channel.clone()]);
+        detector.record_channel_settings(std::slice::from_ref(&channel));
     }
     watch.now += Duration::from_secs(1);
     watch.poll(|name| match name {

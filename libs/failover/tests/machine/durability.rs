@@ -10,8 +10,7 @@ use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, EventReason, Phase, SiteName, SiteSpec};
+use bloodraven_types::{EmergencyFailover, EventReason, Group, Phase, SiteName, SiteSpec};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, servers, site};
 
@@ -426,7 +425,8 @@ fn a_new_run_inherits_only_abandoned_spares() {
         let mut next = World::at_phase(Phase::Admitting).group.status.clone();
         let run = next.planned_failover.as_mut().unwrap();
         (run.run_id, run.target_site) = (bloodraven_types::RunId::UNKNOWN, site(IAD));
-        let mut group = hand_over(&group, &next).unwrap_or(group);
+        let next = hand_over(&group, &next).unwrap_or(next);
+        let mut group = group;
         group.status = next;
         abandoned_targets(&group).any(|target| target.name == site(PDX))
     };

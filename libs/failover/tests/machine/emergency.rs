@@ -8,9 +8,8 @@ use bloodraven_types::emergency::{
 };
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::group::{ClaimKind, FailoverRecord};
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    Command, ConfigDuration, Epoch, EventReason, HolderIdentity, LeaseEpoch, RunId, RunRef, StepState,
+    Command, ConfigDuration, Epoch, EventReason, Group, HolderIdentity, LeaseEpoch, RunId, RunRef, StepState,
 };
 use uuid::Uuid;
 

@@ -40,8 +40,10 @@ fn is_failed_over(replica: &str, change: impl Fn(&mut Channel)) -> bool {
     (group.spec.durability, group.spec.write_lease.enabled) = (Durability::SemiSync, true);
     let mut tracker = Tracker::new(&group);
     for time in [0, 10].map(Duration::from_secs) {
-        let mut commits = CommitActivity::default();
-        commits.waiting = Some(WaitingCommit::new(7, CommitWait::Storage));
+        let commits = CommitActivity {
+            waiting: Some(WaitingCommit::new(7, CommitWait::Storage)),
+            ..CommitActivity::default()
+        };
         tracker.record_probe(&group, &site(IAD), &servers::primary(IAD), at(0), time);
         tracker.record_inspection(
             &group,

@@ -14,8 +14,7 @@ use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, TableInventory, WaitingCommit};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{HolderIdentity, RecloneRequest, SiteRole, SiteState};
+use bloodraven_types::{Group, HolderIdentity, RecloneRequest, SiteRole, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
@@ -203,8 +202,10 @@ fn being_writable_does_not_clear_a_problem() {
 fn replicas_of_an_empty_primary_are_full_copies() {
     for has_no_tables in [false, true] {
         let mut monitor = Monitor::new();
-        let mut settings = ServerSettings::default();
-        settings.has_no_tables = has_no_tables;
+        let settings = ServerSettings {
+            has_no_tables,
+            ..ServerSettings::default()
+        };
         monitor.poll(IAD, 1, settings, None);
         monitor.restart();
         monitor.poll_healthy(PDX, 1);
@@ -407,8 +408,10 @@ fn only_a_replica_that_stays_ahead_is_remembered() {
 #[test]
 fn only_a_reset_of_the_binary_log_counts() {
     let log = |reset_count, event: &str| {
-        let mut settings = ServerSettings::default();
-        settings.reset_count = reset_count;
+        let mut settings = ServerSettings {
+            reset_count,
+            ..ServerSettings::default()
+        };
         settings.first_events.push(event.to_owned());
         settings
     };

@@ -11,9 +11,8 @@ use bloodraven_failover::status::summary::{self, ConditionState};
 use bloodraven_types::enums::{Durability, EmergencyPhase};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, FAILOVER_READY_CONDITION, SemiSyncInForce, SemiSyncStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{EventReason, SiteRole, SiteState};
+use bloodraven_types::{EventReason, Group, SiteRole, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, promoted, set_hold};
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};

@@ -2,11 +2,10 @@
 
 use bloodraven_failover::checks::judge::{Grant, ProbeResults, evaluate_admission};
 use bloodraven_failover::checks::preflight;
-use bloodraven_types::WaitReason;
 use bloodraven_types::enums::Check;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::preflight::{Finding, MissingRight, Rights};
+use bloodraven_types::{Group, WaitReason};
 
 use crate::kit::servers::{healthy, make_unreachable, observation_mut};
 use crate::kit::{AMS, FRA, IAD, PDX, groups, server, site};

@@ -9,7 +9,7 @@ use bloodraven_types::group::FailoverRecord;
 
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups, site};
 
-fn target(group: &bloodraven_types::latest::Group) -> Option<String> {
+fn target(group: &bloodraven_types::Group) -> Option<String> {
     failover_record(group).unwrap().map(|record| record.target.to_string())
 }
 

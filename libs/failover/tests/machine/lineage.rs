@@ -6,9 +6,8 @@ use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::emergency::{Surveyed, SurveyedSite};
 use bloodraven_types::enums::{DivergentTail, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{HolderIdentity, SiteState};
+use bloodraven_types::{Group, HolderIdentity, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, not_promoted};
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};

@@ -13,8 +13,7 @@ use bloodraven_failover::{Input, Verdict, commands, step};
 use bloodraven_types::enums::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
 use bloodraven_types::fact::UnfenceObstacle;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Command, Fact, Outcome, Phase, Reason, RunRef, StepState};
+use bloodraven_types::{Command, Fact, Group, Outcome, Phase, Reason, RunRef, StepState};
 
 use crate::kit::{World, at, facts, groups};
 

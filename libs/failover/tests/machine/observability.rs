@@ -129,6 +129,12 @@ fn each_event_has_its_documented_type() {
         "PrimaryReasserted",
         "RecloneRequested",
         "SemiSyncInForce",
+        "DragonflyUpgradeDeferred",
+        "DragonflyUpgradeStarted",
+        "DragonflyUpgradeCompleted",
+        "HeadChanged",
+        "SourceFollowed",
+        "CutoverSucceeded",
     ];
     let of_runs = |reason: &&EventReason| reason.as_str().starts_with("PlannedFailover");
     assert_eq!(EventReason::ALL.iter().filter(of_runs).count(), 20);

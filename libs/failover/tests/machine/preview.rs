@@ -4,8 +4,7 @@ use bloodraven_failover::planned::preview;
 use bloodraven_failover::{Input, Verdict, Write, step};
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::SiteState;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, RunId};
+use bloodraven_types::{ConfigDuration, Group, RunId};
 
 use crate::kit::groups::{IAD, PDX, at, orders, record_failover, status_of};
 

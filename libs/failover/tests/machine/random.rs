@@ -165,7 +165,7 @@ fn change_group(world: &mut World, how: usize) {
         24 => {
             world.drop_site(PDX);
             world.tick();
-            world.group.spec.sites = groups::orders().base.spec.sites;
+            world.group.spec.sites = groups::orders().spec.sites;
         }
         // An emergency failover takes a free claim, and later releases it.
         26 if holder(&world.group) == Claim::Free => {

@@ -12,9 +12,8 @@ use bloodraven_types::emergency::Surveyed;
 use bloodraven_types::enums::{ConvergenceReason, ReclonePhase, Unpromotable};
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Reason, Reclone, RecloneRequest, WaitReason};
+use bloodraven_types::{Group, Reason, Reclone, RecloneRequest, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 

@@ -6,8 +6,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::AckersHeard;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, DivergentTail, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, EventReason};
+use bloodraven_types::{EmergencyFailover, EventReason, Group};
 
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 

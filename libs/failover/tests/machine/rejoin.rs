@@ -4,14 +4,12 @@ use bloodraven_failover::fitness::code;
 use bloodraven_failover::repair::reclone::automatic::{explain_inaction, next_request, retry_time};
 use bloodraven_failover::repair::rewind::{StartDecision, decide_start};
 use bloodraven_failover::repair::tail::{classify, prove_unacknowledged};
-use bloodraven_types::EmergencyFailover;
 use bloodraven_types::annotation::PAUSED_SITES;
-use bloodraven_types::enums::DivergentTail;
-use bloodraven_types::enums::Durability;
+use bloodraven_types::enums::{DivergentTail, Durability};
 use bloodraven_types::fitness::{FullCopy, SiteProblem};
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::rejoin::RejoinPolicy;
+use bloodraven_types::{EmergencyFailover, Group};
 use serde_json::{from_value, json};
 
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};

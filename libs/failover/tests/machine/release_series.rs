@@ -2,11 +2,10 @@
 
 use bloodraven_failover::fitness::settings::Settings;
 use bloodraven_failover::fitness::{code, planned};
-use bloodraven_types::SiteName;
 use bloodraven_types::annotation::{PAUSED_SITES, TERMINATING_PRIMARY};
 use bloodraven_types::enums::Severity;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::kit::{FRA, IAD, PDX, groups, site};
 

@@ -10,8 +10,7 @@ use bloodraven_failover::repair::{
 };
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, EventReason, Phase, SiteName, SiteRole, Timestamp};
+use bloodraven_types::{ConfigDuration, EventReason, Group, Phase, SiteName, SiteRole, Timestamp};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, server, site};
 

@@ -7,8 +7,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, Durability};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, RunId, SiteRole};
+use bloodraven_types::{Group, Phase, RunId, SiteRole};
 
 use crate::kit::replica::{Replica, history};
 use crate::kit::{FRA, IAD, PDX, World, groups, gtids, server, site};

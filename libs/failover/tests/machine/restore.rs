@@ -11,11 +11,10 @@ use bloodraven_failover::restore::record::{
 use bloodraven_failover::{durability, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{Durability, EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
 use bloodraven_types::tls::{ChannelTls, TlsMode};
-use bloodraven_types::{ServerUuid, Timestamp, annotation};
+use bloodraven_types::{Group, ServerUuid, Timestamp, annotation};
 use serde_json::{from_value, json};
 use uuid::Uuid;
 

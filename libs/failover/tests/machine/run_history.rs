@@ -8,11 +8,9 @@ use bloodraven_failover::status::run_history::{MAX_RUNS, latest_runs};
 use bloodraven_failover::{Verdict, step};
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
-use bloodraven_types::history::OperationSummary;
-use bloodraven_types::history::{RunKind, RunSummary};
-use bloodraven_types::latest::Group;
+use bloodraven_types::history::{OperationSummary, RunKind, RunSummary};
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{Phase, RunId};
+use bloodraven_types::{Group, Phase, RunId};
 use uuid::Uuid;
 
 use crate::kit::emergency::{EmergencyFixture, loss, loss_input, published};
@@ -98,9 +96,9 @@ fn the_start_of_a_group_is_not_a_failover() {
 
 /// Records the operations at `second`, as the status writer does, and returns their kinds and outcomes.
 fn record_operations(group: &mut Group, second: i64) -> Vec<String> {
-    group.added_status.operations = latest_operations(group, at(second));
+    group.status.operations = latest_operations(group, at(second));
     let describe = |known: &OperationSummary| format!("{} {}", known.kind, known.outcome.as_deref().unwrap_or("-"));
-    group.added_status.operations.iter().map(describe).collect()
+    group.status.operations.iter().map(describe).collect()
 }
 
 fn set_clone(group: &mut Group, second: i64, phase: &str, discarded: Option<&str>) {

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::planned::triggers::{MAX_SCHEDULE_DELAY, Trigger, for_schedule};
 use bloodraven_types::annotation::{PLANNED_FAILOVER, SCHEDULED_FAILOVER};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, SiteRole, SiteState};
+use bloodraven_types::{Group, Phase, SiteRole, SiteState};
 
 use crate::kit::{FRA, IAD, PDX, World, at, groups, site};
 

@@ -2,11 +2,11 @@
 
 use bloodraven_failover::emergency::{Choice, choose_target};
 use bloodraven_failover::fitness::code;
+use bloodraven_types::Group;
 use bloodraven_types::emergency::Surveyed;
 use bloodraven_types::enums::{Durability, EmergencyPhase};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus};
-use bloodraven_types::latest::Group;
 
 use crate::kit::emergency::EmergencyFixture;
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};

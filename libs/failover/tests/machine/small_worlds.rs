@@ -8,9 +8,8 @@ use bloodraven_failover::emergency::{Choice, choose_target};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{Durability, EmergencyPhase};
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName, SiteRole};
 
 use crate::kit::emergency::EmergencyFixture;
 use crate::kit::{FRA, IAD, PDX, gtids, server, servers, site};

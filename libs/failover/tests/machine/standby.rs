@@ -5,12 +5,12 @@ use bloodraven_failover::standby::cutover::{Verdict, judge};
 use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record};
 use bloodraven_failover::view::ServerView;
 use bloodraven_types::annotation::STANDBY;
-use bloodraven_types::latest::{
-    ComparedSource, CutoverRequest, Group, RelayLogFile, RelayLogFiles, SourceObservation, SourceSpec, SourceState,
-    WritesStopped,
-};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
-use bloodraven_types::{Outcome, Phase, Reason, ServerUuid, SiteState};
+use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
+use bloodraven_types::source::{
+    ComparedSource, CutoverRequest, SourceObservation, SourceSpec, SourceState, WritesStopped,
+};
+use bloodraven_types::{Group, Outcome, Phase, Reason, ServerUuid, SiteState};
 
 use crate::kit::groups::{orders, status_of};
 use crate::kit::{FRA, IAD, PDX, World, at, facts, servers, site};
@@ -18,7 +18,7 @@ use crate::kit::{FRA, IAD, PDX, World, at, facts, servers, site};
 const OUTSIDE: &str = "99999999-0000-4000-8000-000000000001";
 
 fn add_source(group: &mut Group) {
-    group.added_spec.source = Some(SourceSpec::new("legacy".to_owned(), 3306, "source".to_owned()));
+    group.spec.source = Some(SourceSpec::new("legacy".to_owned(), 3306, "source".to_owned()));
 }
 
 fn standby() -> Group {
@@ -68,8 +68,8 @@ fn only_a_cutover_ends_a_standby() {
         (Some(3), Some("cut-over:2"), Some(3)),
     ] {
         let mut group = orders();
-        group.added_spec.source = generation.map(|generation| {
-            let mut source = standby().added_spec.source.unwrap();
+        group.spec.source = generation.map(|generation| {
+            let mut source = standby().spec.source.unwrap();
             source.generation = generation;
             source
         });
@@ -79,7 +79,7 @@ fn only_a_cutover_ends_a_standby() {
         assert_eq!(standby::generation(&group), expected, "{generation:?}, {annotation:?}");
     }
     let mut stripped = standby();
-    stripped.added_spec.source = None;
+    stripped.spec.source = None;
     assert_eq!(Mark::due(&stripped), Some(Mark::Following(1)));
 }
 
@@ -126,8 +126,10 @@ fn a_cutover_needs_its_proof() {
         ("unreachable", 10, None, ["refuse", "forced"]),
     ] {
         let verdicts = [false, true].map(|accept_loss| {
-            let mut request = CutoverRequest::default();
-            request.accept_loss = accept_loss;
+            let request = CutoverRequest {
+                accept_loss,
+                ..CutoverRequest::default()
+            };
             match judge(
                 &standby(),
                 &request,
@@ -182,7 +184,7 @@ fn a_diverged_group_keeps_its_longest_history() {
     let mut group = standby();
     let servers = head::Servers::from([(IAD, 11), (PDX, 12)].map(|(name, count)| (site(name), view(name, count))));
     for (state, expected) in [(SourceState::Following, IAD), (SourceState::Diverged, PDX)] {
-        group.added_status.source.as_mut().unwrap().state = state;
+        group.status.source.as_mut().unwrap().state = state;
         assert_eq!(head::choose(&group, &servers, None, at(1)), Some(&site(expected)));
     }
 }
@@ -199,7 +201,7 @@ fn the_former_primarys_transactions_are_kept() {
         assert_eq!(head::choose(&group, &servers, Some(&own), at(1)), expected, "{last:?}");
         let mut moved = group.clone();
         head::record(&group, &mut moved.status, &site(PDX), None, at(1));
-        moved.added_status.source.as_mut().unwrap().writes_stopped = Some(own.clone());
+        moved.status.source.as_mut().unwrap().writes_stopped = Some(own.clone());
         let verdict = judge(&moved, &CutoverRequest::default(), &view(PDX, 10), Ok(&source(|_| {})));
         assert_eq!(
             matches!(verdict, Verdict::Proceed(_)),
@@ -327,7 +329,7 @@ fn the_heads_applier_waits_for_no_acknowledgement() {
 fn the_applier_passes_only_compared_files() {
     const SUCCESSOR: &str = "99999999-0000-4000-8000-000000000002";
     let mut group = standby();
-    group.added_status.source.as_mut().unwrap().compared = Some(ComparedSource::new(
+    group.status.source.as_mut().unwrap().compared = Some(ComparedSource::new(
         OUTSIDE.parse().unwrap(),
         format!("{OUTSIDE}:1-5"),
         false,

@@ -1,10 +1,10 @@
 //! The `Ready` and `Degraded` conditions: how they summarize the sites, and when they are written.
 
 use bloodraven_failover::status::summary::updated_summary;
+use bloodraven_types::encryption::{KeyNumber, NeededKey};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{Condition, SpecProblem};
-use bloodraven_types::latest::{Group, KeyNumber, NeededKey};
-use bloodraven_types::{Phase, SiteState, WaitReason};
+use bloodraven_types::{Group, Phase, SiteState, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
 
@@ -112,7 +112,7 @@ fn each_problem_has_its_reason() {
             |group| {
                 let mut needed = NeededKey::new(KeyNumber(1), String::new());
                 needed.problem = Some("the Secret lacks key-1".to_owned());
-                group.added_status.encryption.insert(PDX.to_owned(), needed);
+                group.status.encryption.insert(PDX.to_owned(), needed);
             },
             ["True", "True", "EncryptionKeyMissing"],
         ),

@@ -13,7 +13,7 @@ use crate::kit::{AMS, FRA, IAD, PDX, World, groups, site};
 #[test]
 fn the_active_site_is_the_unique_writable_candidate() {
     let mut group = groups::orders();
-    let active = |group: &bloodraven_types::latest::Group| active_site(group, &group.status.sites);
+    let active = |group: &bloodraven_types::Group| active_site(group, &group.status.sites);
     assert_eq!(active(&group), Some(site(IAD)));
     for second in [PDX, FRA, AMS] {
         let mut group = group.clone();
@@ -31,7 +31,7 @@ fn the_active_site_is_the_unique_writable_candidate() {
 /// limit is the readers' own, or else the alerting limit, and zero allows no lag. spec: PF-TOP-05
 #[test]
 fn reads_go_to_replicas_with_low_lag() {
-    let mut spec = groups::orders().base.spec;
+    let mut spec = groups::orders().spec;
     let fit = SiteStatus {
         name: FRA.to_owned(),
         state: SiteState::ReadOnly,
@@ -92,7 +92,7 @@ fn only_replicas_are_read_from() {
     for name in [IAD, PDX, FRA, AMS] {
         groups::status_of(&mut group, name).serves_reads = true;
     }
-    let of = |group: &bloodraven_types::latest::Group| -> Vec<String> {
+    let of = |group: &bloodraven_types::Group| -> Vec<String> {
         let readable = readable_sites(group).into_iter().filter(|(_, readable)| *readable);
         readable.map(|(site, _)| site.to_string()).collect()
     };

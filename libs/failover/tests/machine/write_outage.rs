@@ -9,8 +9,7 @@ use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, SiteName};
+use bloodraven_types::{Group, Phase, SiteName};
 
 use crate::kit::{IAD, PDX, World, at, groups, server, servers, site};
 

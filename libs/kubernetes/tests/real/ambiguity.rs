@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use bloodraven_lab::ProcessName;
 use bloodraven_ports::{GroupStore, StoreError};
 use bloodraven_types::group::ClaimStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Epoch, GroupStatus};
+use bloodraven_types::{Epoch, Group, GroupStatus};
 
 use crate::cluster::{Cluster, wait_for_group};
 

@@ -8,8 +8,7 @@ use bloodraven_kubernetes::{ConnectOptions, KubernetesStore, StoreOptions, conne
 use bloodraven_lab::{Lab, LabOptions, Wait, kubectl};
 use bloodraven_ports::GroupStore;
 use bloodraven_service::SystemClock;
-use bloodraven_types::GroupKey;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupKey};
 use kube::Client;
 use serde_json::Value;
 

@@ -2,8 +2,7 @@
 
 use bloodraven_ports::{AnnotationChanges, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::group::{ClaimStatus, SiteStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Epoch, SiteState, annotation};
+use bloodraven_types::{Epoch, Group, SiteState, annotation};
 
 use crate::cluster::Cluster;
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 use bloodraven_kubernetes::KubernetesTaints;
 use bloodraven_lab::Wait;
 use bloodraven_ports::{GroupStore, NodeTaints, TaintAction, TaintOutcome};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, EXAMPLE};

@@ -306,6 +306,8 @@ pub(crate) fn group(phase: Phase) -> Group {
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
             credentials: None,
+            binary_logs: None,
+            source: None,
         },
         status: GroupStatus {
             active_site: Some("iad".into()),

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce, RandomizedNonceKey};
 use aws_lc_rs::hmac;
-use bloodraven_types::latest::{KeyNumber, NeededKey};
+use bloodraven_types::encryption::{KeyNumber, NeededKey};
 use data_encoding::HEXLOWER;
 
 use super::{KeyKind, KeyName, MasterKey};

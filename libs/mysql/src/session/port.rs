@@ -15,8 +15,9 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
-use bloodraven_types::latest::{RelayLogFiles, SourceSpec};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
+use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Lists the files of the relay log, and lets the applier run up to one of them.
 
 use bloodraven_ports::DatabaseError;
-use bloodraven_types::latest::{RelayLogFile, RelayLogFiles};
+use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
 
 use super::MysqlSession;
 use crate::rows::{self, ResultSets, RowParseError, column, rows};

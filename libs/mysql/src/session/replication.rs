@@ -3,7 +3,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, ReplicationSource, SecretAge};
-use bloodraven_types::latest::SourceSpec;
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
 use super::MysqlSession;

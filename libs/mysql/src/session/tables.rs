@@ -96,11 +96,13 @@ impl MysqlSession {
         .with_display_text("SELECT the tables and their storage engines");
         let tables = self.read(statement, INVENTORY_TIMEOUT, |answer| {
             let names = |index| rows(answer, index).iter().map(|row| display_column(row, "name"));
-            let mut tables = TableInventory::default();
-            tables.innodb = names(1).collect::<Result<_, _>>()?;
-            tables.uncloneable = names(2).chain(names(3)).collect::<Result<_, _>>()?;
-            tables.emptied = names(4).collect::<Result<_, _>>()?;
-            tables.read_only_schemas = names(6).collect::<Result<_, _>>()?;
+            let mut tables = TableInventory {
+                innodb: names(1).collect::<Result<_, _>>()?,
+                uncloneable: names(2).chain(names(3)).collect::<Result<_, _>>()?,
+                emptied: names(4).collect::<Result<_, _>>()?,
+                read_only_schemas: names(6).collect::<Result<_, _>>()?,
+                ..TableInventory::default()
+            };
             for row in rows(answer, 7) {
                 tables
                     .row_estimates

@@ -87,12 +87,15 @@ fn find_storage_wait(answer: &ResultSets) -> Result<Option<WaitingCommit>, RowPa
 }
 
 fn parse_commit_activity(answer: &ResultSets, find_waiting: FindWaiting) -> Result<CommitActivity, RowParseError> {
-    let mut activity = CommitActivity::default();
-    activity.waiting = find_waiting(answer)?;
-    activity.gtid_executed = column(only_row(answer, 1)?, "gtid_executed")?;
-    activity.in_progress =
-        strip_owner_ids(&column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default());
-    activity.semi_sync = semi_sync::parse_state(answer.get(2), answer.get(3))?.source;
+    let activity = CommitActivity {
+        waiting: find_waiting(answer)?,
+        gtid_executed: column(only_row(answer, 1)?, "gtid_executed")?,
+        in_progress: strip_owner_ids(
+            &column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default(),
+        ),
+        semi_sync: semi_sync::parse_state(answer.get(2), answer.get(3))?.source,
+        ..CommitActivity::default()
+    };
     Ok(activity)
 }
 

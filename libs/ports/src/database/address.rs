@@ -3,9 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::credentials::GroupAccess;
 

@@ -11,8 +11,9 @@
 use std::ops::{Deref, DerefMut};
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::{Group, SourceSpec};
+use bloodraven_types::Group;
 use bloodraven_types::observation::{GuardObservation, ScheduledEvent, ServerObservation};
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
 use super::DatabaseSession;

@@ -1,8 +1,8 @@
 //! The statements that change a server's role or its replication channel.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::SourceSpec;
 use bloodraven_types::observation::{GuardObservation, ScheduledEvent, ServerObservation};
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
 use super::address::ReplicationSource;

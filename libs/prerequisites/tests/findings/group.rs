@@ -5,9 +5,8 @@ use bloodraven_prerequisites::{
     check_server_certificates, worst_severity,
 };
 use bloodraven_types::enums::Check;
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{self, DryRun};
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 use serde_json::{Value, json};
 
 use crate::commands;
@@ -33,7 +32,7 @@ fn group(change: impl FnOnce(&mut Value)) -> Group {
         ]},
     });
     change(&mut stored);
-    bloodraven_crd::latest::read(stored).unwrap()
+    bloodraven_crd::read(stored).unwrap()
 }
 
 fn healthy() -> Objects {

@@ -564,7 +564,7 @@ fn the_replication_account_skips_an_init_connect_that_writes() {
 fn backups_add_privileges() {
     let mut world = World::with_default_servers();
     assert!(!world.prepare().contains("LOCK TABLES"));
-    world.group.base.status.backup = Some(Box::default());
+    world.group.status.backup = Some(Box::default());
     let statements = world.prepare();
     assert!(
         statements.contains("SELECT, LOCK TABLES ON *.*") && statements.contains(r"DROP ON `restored\_%`.*"),

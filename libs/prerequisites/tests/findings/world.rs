@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use bloodraven_prerequisites::{Account, AccountSpec, Action, Guard, Need, Role, Server, Survey, find_needs, steps};
-use bloodraven_types::SiteName;
 use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
-use bloodraven_types::latest::Group;
 use bloodraven_types::tls::ChannelTls;
+use bloodraven_types::{Group, SiteName};
 use serde_json::{Value, json};
 
 use crate::commands;
@@ -43,7 +42,7 @@ pub(crate) fn group(spec: &Value) -> Group {
     for (key, value) in spec.as_object().into_iter().flatten() {
         stored["spec"][key] = value.clone();
     }
-    bloodraven_crd::latest::read(stored).unwrap()
+    bloodraven_crd::read(stored).unwrap()
 }
 
 /// A server with the defaults of the official image.
@@ -66,10 +65,12 @@ pub(crate) fn default_server(index: usize) -> Server {
         ("read_only", "OFF"),
         ("super_read_only", "OFF"),
     ];
-    let mut settings = ServerSettings::default();
-    settings.variables = variables
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into();
+    let settings = ServerSettings {
+        variables: variables
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+        ..ServerSettings::default()
+    };
     Server {
         settings,
         origins: [("super_read_only".to_owned(), "COMPILED".to_owned())].into(),

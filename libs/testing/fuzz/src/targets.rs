@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use bloodraven_gtid::{GtidSet, parse_uuid};
-use bloodraven_messages::latest::{Message, decode, encode};
+use bloodraven_messages::v1::{Message, decode, encode};
 use bloodraven_mysql_protocol::login::{self, Greeting, Login};
 use bloodraven_mysql_protocol::reply::{self, OkPacket, ServerError};
 use bloodraven_mysql_protocol::response::{Response, Shape};

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bloodraven_ports::{AnnotationChanges, SitesUpdate, StoreError};
 use bloodraven_types::cache::DragonflyStatus;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::{Group, StatusAdditions};
-use bloodraven_types::{GroupKey, GroupStatus, LeaseContent, ObjectUid, ResourceVersion, WriteLease, annotation};
+use bloodraven_types::{
+    Group, GroupKey, GroupStatus, LeaseContent, ObjectUid, ResourceVersion, WriteLease, annotation,
+};
 
 use crate::journal::Writer;
 
@@ -77,7 +78,7 @@ pub(crate) struct Request {
 /// The content of a write.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    Status(Box<GroupStatus>, Box<StatusAdditions>),
+    Status(Box<GroupStatus>),
     Annotations(AnnotationChanges),
     Sites(SitesUpdate),
     Dragonfly(Box<DragonflyStatus>),
@@ -183,10 +184,7 @@ impl ApiServer {
 
 pub(crate) fn apply(group: &mut Group, change: Change) {
     match change {
-        Change::Status(status, added) => {
-            group.status = as_stored(*status);
-            group.added_status = *added;
-        }
+        Change::Status(status) => group.status = as_stored(*status),
         Change::Annotations(changes) => {
             for (key, value) in changes {
                 match value {

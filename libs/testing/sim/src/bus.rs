@@ -8,8 +8,7 @@ use std::time::Duration;
 use bloodraven_controllers::dragonfly_promoter::{CacheContext, check_cache};
 use bloodraven_ports::{Actor, Bus, BusError, PresenceReply};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Command, Fact, RunRef};
+use bloodraven_types::{Command, Fact, Group, RunRef};
 
 use crate::bus_state::Mailbox;
 use crate::cache::SimCaches;

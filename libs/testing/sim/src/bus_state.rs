@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Command, Fact, RunRef};
+use bloodraven_types::{Command, Fact, Group, RunRef};
 
 use crate::random::Random;
 

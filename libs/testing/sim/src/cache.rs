@@ -8,9 +8,8 @@ use bloodraven_ports::{
     Cache, CacheAddress, CacheError, CacheLabels, CacheObservation, CachePod, CachePublication, CacheTakeover,
     ConfirmedTakeover, PublicationError, TakeoverError,
 };
-use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CacheLink, CacheReport, CacheRole};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::journal::Event;
 use crate::mutant::Mutant;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bloodraven_controllers::dragonfly_promoter::CacheGate;
 use bloodraven_ports::CacheLabels;
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 /// Whether a cache server responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use bloodraven_ports::{
     Database, DatabaseError, DatabaseSession as _, GroupAccess, HostResponse, ServerAddress, SourceError, SourceRead,
 };
 use bloodraven_types::SiteName;
-use bloodraven_types::latest::{SourceObservation, SourceSpec};
+use bloodraven_types::source::{SourceObservation, SourceSpec};
 
 use crate::blocking::LOCK_WAIT_TIMEOUT;
 use crate::call::{Call, CallOutcome};

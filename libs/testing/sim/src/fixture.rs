@@ -11,10 +11,9 @@ use bloodraven_types::group::{
     DnsSpec, DragonflyPlannedFailoverSpec, DragonflySpec, PlannedFailoverSpec, SemiSyncInForce, SemiSyncSpec,
     SemiSyncStatus, SidecarSpec, SiteCacheSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
 };
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::SemiSyncSource;
 use bloodraven_types::{
-    Command, ConfigDuration, GroupKey, GroupSpec, GroupStatus, ObjectUid, Phase, ResourceVersion, RunId, RunRef,
+    Command, ConfigDuration, Group, GroupKey, GroupSpec, GroupStatus, ObjectUid, Phase, ResourceVersion, RunId, RunRef,
     ServerUuid, SiteName, SiteRole, SiteState, Timestamp,
 };
 use uuid::Uuid;
@@ -176,7 +175,7 @@ impl WorldBuilder {
             replicating: server.super_read_only,
             ..SiteStatus::default()
         });
-        Group::from(bloodraven_types::Group {
+        Group {
             key: GroupKey::new("default", "orders"),
             uid: ObjectUid::new("uid-1"),
             resource_version: ResourceVersion::new("1"),
@@ -213,6 +212,8 @@ impl WorldBuilder {
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
                 credentials: None,
+                binary_logs: None,
+                source: None,
             },
             status: GroupStatus {
                 active_site: Some(SiteName::new(SOURCE)),
@@ -222,7 +223,7 @@ impl WorldBuilder {
             },
             holds: Vec::new(),
             problems: Vec::new(),
-        })
+        }
     }
 }
 

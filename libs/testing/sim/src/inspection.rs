@@ -75,11 +75,18 @@ impl Server {
             return self.settings.channels.clone();
         }
         let reported = self.channels.iter().map(|channel| {
-            let mut settings = ChannelSettings::default();
-            settings.auto_position = true;
-            settings.heartbeat_period = Some(Duration::from_millis(100));
-            settings.connecting = channel.io_started && now < channel.connected_at;
-            settings
+            let _settings = ChannelSettings {
+                auto_position: true,
+                heartbeat_period: Some(Duration::from_millis(100)),
+                connecting: channel.io_started && now < channel.connected_at,
+                ..ChannelSettings::default()
+            };
+            ChannelSettings {
+                auto_position: true,
+                heartbeat_period: Some(Duration::from_millis(100)),
+                connecting: channel.io_started && now < channel.connected_at,
+                ..ChannelSettings::default()
+            }
         });
         reported.collect()
     }

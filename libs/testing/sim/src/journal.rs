@@ -6,7 +6,6 @@ use std::time::Duration;
 use bloodraven_failover::LogLine;
 use bloodraven_ports::PodRole;
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::latest::AddedEventReason;
 use bloodraven_types::{Command, EventReason, Fact, Phase, RunRef, SiteName, WriteLease};
 
 use crate::invariant::Violation;
@@ -75,8 +74,6 @@ pub enum Event {
     Announced(RunRef, Phase),
     /// A Kubernetes Event.
     Emitted(EventReason, String),
-    /// A Kubernetes Event with one of the newer reasons was emitted.
-    EmittedAdded(AddedEventReason, String),
     /// A log line that the contract names.
     Logged(LogLine),
     /// The claim was released, and why.

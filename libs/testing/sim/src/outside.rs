@@ -4,7 +4,7 @@ use bloodraven_failover::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ServerObservation;
 use bloodraven_types::SiteName;
-use bloodraven_types::latest::SourceObservation;
+use bloodraven_types::source::SourceObservation;
 
 use crate::mutant::Mutant;
 use crate::world::WorldState;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_ports::{PodLabels, Publication, PublicationError, ValidityCheck, always_valid};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, SiteName};
+use bloodraven_types::{Group, Phase, SiteName};
 
 use crate::journal::Event;
 use crate::mutant::Mutant;

@@ -2,7 +2,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::ServerUuid;
-use bloodraven_types::latest::{RelayLogFile, RelayLogFiles};
+use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
 
 /// How many transactions a source writes to one binary log file.
 const TRANSACTIONS_PER_FILE: usize = 40;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use bloodraven_ports::StoreError;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupStatus, ObjectUid, annotation};
+use bloodraven_types::{Group, GroupStatus, ObjectUid, annotation};
 
 use crate::api::{ApiServer, Change, Request, apply, changed_annotations};
 use crate::bus_state::Body;

@@ -6,8 +6,7 @@ use bloodraven_failover::commands;
 use bloodraven_ports::{AnnotationChanges, Bus, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::cache::DragonflyStatus;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::{AnyEventReason, Group};
-use bloodraven_types::{GroupKey, GroupStatus, ObjectUid, RunRef};
+use bloodraven_types::{EventReason, Group, GroupKey, GroupStatus, ObjectUid, RunRef};
 
 use crate::api::{ApiServer, Change, Request, WriteFault, apply};
 use crate::journal::{Event, Writer};
@@ -292,7 +291,7 @@ impl GroupStore for SimStore {
     }
 
     async fn write_status(&self, group: &Group, status: &GroupStatus) -> Result<Group, StoreError> {
-        let change = Change::Status(Box::new(status.clone()), Box::new(group.added_status.clone()));
+        let change = Change::Status(Box::new(status.clone()));
         Box::pin(self.write(group, change)).await
     }
 
@@ -317,13 +316,12 @@ impl GroupStore for SimStore {
     async fn emit_with_outcome(
         &self,
         _: &Group,
-        reason: AnyEventReason,
+        reason: EventReason,
         message: &str,
         _: Option<bloodraven_types::Outcome>,
     ) {
-        self.0.state().record_event(|| match reason {
-            AnyEventReason::Base(reason) => Event::Emitted(reason, message.to_owned()),
-            AnyEventReason::Added(reason) => Event::EmittedAdded(reason, message.to_owned()),
-        });
+        self.0
+            .state()
+            .record_event(|| Event::Emitted(reason, message.to_owned()));
     }
 }

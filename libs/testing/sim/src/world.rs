@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bloodraven_failover::lease::sidecar::PersistedState;
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, Phase, SiteName, Timestamp, WriteLease};
+use bloodraven_types::{Group, GroupKey, Phase, SiteName, Timestamp, WriteLease};
 
 use crate::api::{ApiServer, LeaseWrite, Request};
 use crate::bus_state::BusState;

@@ -6,9 +6,8 @@ use std::process::Output;
 use std::time::Duration;
 
 use bloodraven_lab::{LabError, TimedOut, kubectl};
-use bloodraven_types::RunId;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, RunId};
 
 use crate::error::StackError;
 use crate::group::FailoverRequest;
@@ -38,7 +37,6 @@ impl Stack {
         let status = self
             .wait_until("an active site", ACTIVE_SITE_TIMEOUT, known)
             .await?
-            .base
             .status;
         let site = status.last_failover.map(|last| last.target).or(status.active_site);
         site.map(|site| site.to_string()).ok_or_else(|| {

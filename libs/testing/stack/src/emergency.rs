@@ -7,8 +7,7 @@ use bloodraven_lab::{TimedOut, Wait};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, RunId, SiteName, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName, SiteState};
 use serde::Serialize;
 
 use crate::error::StackError;

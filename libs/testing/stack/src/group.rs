@@ -7,8 +7,7 @@ use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
 use bloodraven_lab::{Lab, MysqlNode, SiteRole, TimedOut};
 use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{PlannedFailover, RunId, SiteName};
+use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
 use futures::StreamExt;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
@@ -99,7 +98,7 @@ impl GroupObject {
     pub async fn read(&self) -> Result<Group, StackError> {
         let object = self.api.get(&self.name).await;
         let object = object.map_err(|error| StackError::kube(format!("reading group {}", self.name), error))?;
-        Ok(object.read_latest()?)
+        Ok(object.read()?)
     }
 
     /// Sets an annotation.
@@ -128,7 +127,7 @@ impl GroupObject {
         while let Ok(Some(event)) = tokio::time::timeout(limit.saturating_sub(started.elapsed()), events.next()).await {
             match event {
                 Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => {
-                    let group = object.read_latest()?;
+                    let group = object.read()?;
                     if holds(&group) {
                         return Ok(group);
                     }
@@ -156,7 +155,7 @@ impl fmt::Display for LastObservation {
                 formatter,
                 "{}\n{:#?}",
                 summarize(group),
-                (&group.added_status.source, &group.status)
+                (&group.status.source, &group.status)
             ),
             Self::Deleted => formatter.write_str("the group was deleted"),
             Self::Failure(error) => write!(formatter, "the watch failed: {error}"),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bloodraven_lab::{CacheImplementation, LabOptions};
-use bloodraven_messages::latest::nats_permissions;
+use bloodraven_messages::v1::nats_permissions;
 use serde_json::{Value, json};
 
 use crate::program::Component;

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 
 use bloodraven_bus::Connection;
 use bloodraven_lab::{Account, HttpFaultProxy, Lab, ServiceProxy, TimedOut};
-use bloodraven_types::GroupKey;
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::enums::Durability;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, GroupKey};
 use futures::future::{join_all, try_join_all};
 
 use crate::error::StackError;
@@ -175,7 +174,7 @@ impl Stack {
     /// # Errors
     /// As [`Stack::up`].
     pub async fn start_components_except(&self, later: &[Component]) -> Result<(), StackError> {
-        let is_standby = self.read_group().await?.added_spec.source.is_some();
+        let is_standby = self.read_group().await?.spec.source.is_some();
         if self.start_sidecars().await? && !is_standby {
             self.lab.make_first_writable().await?;
         }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bloodraven_lab::{Account, Credentials, Lab, LabError, LabOptions, ProcessName, Series, SiteOptions, SiteRole};
 use bloodraven_ledger::{Ledger, Options, prepare};
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::Group;
 use bloodraven_types::names::CREDENTIALS_LABEL;
+use bloodraven_types::source::SourceState;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
@@ -293,21 +294,11 @@ impl Stack {
     /// # Errors
     /// `TimedOut`.
     pub async fn wait_for_source(&self, state: SourceState) -> Result<String, StackError> {
-        let holds = |group: &Group| {
-            group
-                .added_status
-                .source
-                .as_ref()
-                .is_some_and(|source| source.state == state)
-        };
+        let holds = |group: &Group| group.status.source.as_ref().is_some_and(|source| source.state == state);
         let group = self
             .wait_until(&format!("the state {state}"), STATE_TIMEOUT, holds)
             .await?;
-        Ok(group
-            .added_status
-            .source
-            .map(|source| source.message)
-            .unwrap_or_default())
+        Ok(group.status.source.map(|source| source.message).unwrap_or_default())
     }
 
     /// Waits until all other sites of a standby replicate from its head, and returns that.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_bus::{BusOptions, Connection, Credentials, connect, read_run};
 use bloodraven_lab::{Lab, Wait};
-use bloodraven_messages::latest::{Message, Payload};
+use bloodraven_messages::v1::{Message, Payload};
 use bloodraven_types::enums::Phase;
 use bloodraven_types::{GroupKey, RunId, Timestamp};
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bloodraven_lab::{Account, Lab};
-use bloodraven_messages::latest::PARTS;
+use bloodraven_messages::v1::PARTS;
 
 use crate::error::StackError;
 use crate::files;

@@ -83,7 +83,7 @@ async fn a_group_is_created_and_annotated() {
         text(&asked.stdout)
     );
     let key = bloodraven_types::annotation::PLANNED_FAILOVER;
-    let pending = |group: &bloodraven_types::latest::Group| group.annotation(key) == Some("pdx:maxLagWait=30s");
+    let pending = |group: &bloodraven_types::Group| group.annotation(key) == Some("pdx:maxLagWait=30s");
     stack
         .wait_until("the request", Duration::from_secs(5), pending)
         .await

@@ -9,7 +9,6 @@ pub use table::{BACKUP, CONTROLLERS, LEADER_ELECTION, PROXY, SIDECAR};
 
 /// A controller, the sidecar, the proxy or the archiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Component {
     /// The short name, such as `lag-watcher`.
     pub name: &'static str,
@@ -41,7 +40,6 @@ impl Component {
 
 /// A credential that the chart mounts into a controller's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Credential {
     /// The controllers' MySQL account.
     Mysql,
@@ -64,7 +62,6 @@ impl Credential {
 
 /// RBAC verbs on one resource, and the reason for granting them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Permission {
     /// The resource.
     pub resource: Resource,
@@ -80,7 +77,6 @@ pub struct Permission {
 
 /// How a dry run reports a missing permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DryRunCheck {
     /// As a problem that prevents the run.
     Required,
@@ -92,7 +88,6 @@ pub enum DryRunCheck {
 
 /// A feature of a group that needs additional permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// DNS records through external-dns, which is the default.
     ExternalDns,
@@ -118,7 +113,6 @@ impl Feature {
 
 /// A Kubernetes resource or subresource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Resource {
     /// The API group; empty for the core group.
     pub group: &'static str,

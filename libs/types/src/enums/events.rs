@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 vocabulary!(
-    /// The reasons of Kubernetes Events (reference, "Events"). Newer ones are in [`crate::latest::AddedEventReason`].
+    /// The reasons of Kubernetes Events (reference, "Events").
     EventReason {
         /// A request was accepted, or a deferred one resumed.
         PlannedFailoverStarted,
@@ -117,6 +117,31 @@ vocabulary!(
         /// Sessions were killed because they blocked a fence, a promotion, or writes on the new primary. The message
         /// names the site, the reason and the sessions.
         SessionsKilled,
+        /// A site's volume is filling up with binary logs that are still needed. The message says by what, and when they
+        /// will be purged.
+        BinaryLogsAtRisk,
+        /// The primary has purged binary logs that an unreachable site needs. The message has the command for its reclone.
+        NeededBinaryLogsPurged,
+        /// The Secret has lost a key that a site's data is encrypted with. The server keeps running, but a new pod cannot start.
+        EncryptionKeyMissing,
+        /// A snapshot upgrade of the caches waits for a failover, an automation hold or a deployment hold.
+        DragonflyUpgradeDeferred,
+        /// A snapshot upgrade of the caches has taken the claim.
+        DragonflyUpgradeStarted,
+        /// The cache master has restarted with its data, and the other caches have been restarted.
+        DragonflyUpgradeCompleted,
+        /// A snapshot upgrade was abandoned. If the master had already stopped, a replica with its data replaces it.
+        DragonflyUpgradeFailed,
+        /// A site has become the head of a standby group.
+        HeadChanged,
+        /// The head replicates from the source.
+        SourceFollowed,
+        /// The head cannot replicate from the source. The message has the cause and the way out.
+        SourceNotFollowed,
+        /// A cutover has ended the group's time as a standby.
+        CutoverSucceeded,
+        /// A cutover was refused, withdrawn or timed out. The group is still a standby.
+        CutoverFailed,
     }
 );
 
@@ -141,7 +166,13 @@ impl EventReason {
             | Self::RecoveryComplete
             | Self::PrimaryReasserted
             | Self::RecloneRequested
-            | Self::SemiSyncInForce => false,
+            | Self::SemiSyncInForce
+            | Self::DragonflyUpgradeDeferred
+            | Self::DragonflyUpgradeStarted
+            | Self::DragonflyUpgradeCompleted
+            | Self::HeadChanged
+            | Self::SourceFollowed
+            | Self::CutoverSucceeded => false,
             Self::PlannedFailoverRejected
             | Self::PlannedFailoverRollbackStarted
             | Self::PlannedFailoverFailed
@@ -175,7 +206,13 @@ impl EventReason {
             | Self::RecloneFailed
             | Self::EventsDisabled
             | Self::SidecarCertificateEnds
-            | Self::SidecarNotReady => true,
+            | Self::SidecarNotReady
+            | Self::BinaryLogsAtRisk
+            | Self::NeededBinaryLogsPurged
+            | Self::EncryptionKeyMissing
+            | Self::DragonflyUpgradeFailed
+            | Self::SourceNotFollowed
+            | Self::CutoverFailed => true,
         }
     }
 }

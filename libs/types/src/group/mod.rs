@@ -19,9 +19,9 @@ pub use spec::{
     SiteCacheSpec, SiteSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
 pub use status::{
-    CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION,
-    FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus,
-    SiteStatus, UnattributedFence, UnconfirmedPromotion,
+    ARCHIVING_CONDITION, CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION,
+    FAILOVER_READY_CONDITION, FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold, READY_CONDITION,
+    SemiSyncInForce, SemiSyncStatus, SiteStatus, SpareAckers, UnattributedFence, UnconfirmedPromotion,
 };
 
 /// One read of one `MysqlFailoverGroup`.
@@ -72,6 +72,12 @@ impl fmt::Display for SpecProblem {
 }
 
 impl Group {
+    /// A copy that has `status`.
+    #[must_use]
+    pub fn with_status(&self, status: GroupStatus) -> Self {
+        Self { status, ..self.clone() }
+    }
+
     /// The site with the given name.
     pub fn site(&self, name: &SiteName) -> Option<&SiteSpec> {
         self.spec.sites.iter().find(|site| site.name == *name)

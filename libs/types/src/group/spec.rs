@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::binary_logs::BinaryLogsSpec;
 use crate::enums::{Durability, OnCooldown, OnSyncTimeout, SiteRole, TsigAlgorithm};
 use crate::ids::SiteName;
 use crate::rejoin::RejoinPolicy;
+use crate::source::SourceSpec;
 use crate::time::ConfigDuration;
 
 /// The desired state of a group.
@@ -49,13 +51,16 @@ pub struct GroupSpec {
     pub connection_drain_timeout: ConfigDuration,
     /// The group's own accounts and CAs.
     pub credentials: Option<CredentialsSpec>,
+    /// The purge of binary logs.
+    pub binary_logs: Option<BinaryLogsSpec>,
+    /// The server that a standby group follows.
+    pub source: Option<SourceSpec>,
 }
 
 /// `spec.credentials`: Secrets in the group's namespace. Each must have the label
 /// `bloodraven.shipstream.io/credentials-for`, with the group's name as its value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CredentialsSpec {
     /// The Secret with the keys `password` and `replication-password`. The keys `username` and `replication-username`
     /// default to `bloodraven` and `replication`.

@@ -1,5 +1,7 @@
 //! `status`: the observed state of a group.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -7,10 +9,12 @@ use super::Group;
 use crate::annotation;
 use crate::backup::BackupStatus;
 use crate::cache::DragonflyStatus;
+use crate::cache_snapshot::CacheSnapshot;
 use crate::emergency::EmergencyFailover;
+use crate::encryption::NeededKey;
 use crate::enums::{ConvergenceReason, ConvergenceState, DivergentTail, Reason, RecoveryState, SiteState};
 use crate::fitness::{FullCopy, SiteProblem};
-use crate::history::RunSummary;
+use crate::history::{OperationSummary, RunSummary};
 use crate::ids::{Epoch, RunId, ServerUuid, SiteName};
 use crate::lineage::LineageEntry;
 use crate::preflight::DryRun;
@@ -20,6 +24,7 @@ use crate::record::{ClaimBaseline, PlannedFailover};
 use crate::rejoin::SavedTail;
 use crate::restore::Restore;
 use crate::schedule::EventSchedule;
+use crate::source::SourceStatus;
 use crate::time::{ConfigDuration, Timestamp};
 
 /// The observed state of the group.
@@ -102,11 +107,57 @@ pub struct GroupStatus {
     /// Standard conditions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
+    /// The sites that may acknowledge commits without being told to: those that have not been seen with
+    /// `rpl_semi_sync_replica_enabled=OFF` since `semiSync` was first written, or have turned it on themselves. An emergency
+    /// failover waits for these and for `semiSync.ackers`, or for every site if the field is absent, unless they are excluded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unverified_ackers: Option<Vec<SiteName>>,
+    /// Summaries of the last five rewinds, clones and restores, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub operations: Vec<OperationSummary>,
+    /// The acknowledgers that a planned failover last chose to attach to its target before the fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spare_ackers: Option<SpareAckers>,
+    /// The encryption key that each site needs, if its keyring is built from a Secret. An unreachable site keeps its entry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub encryption: BTreeMap<String, NeededKey>,
+    /// The cache master's snapshot in the latest snapshot upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_snapshot: Option<CacheSnapshot>,
+    /// The relation to `spec.source`. While the group follows it, `activeSite` is the head, which is read-only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Box<SourceStatus>>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 const fn is_zero(count: &u64) -> bool {
     *count == 0
+}
+
+/// The sites that planned failovers may have attached to their targets. If the runs promote nothing, they return to the
+/// primary even if a write that was forced on the target has reached them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SpareAckers {
+    /// The latest of these runs.
+    #[serde(rename = "runID")]
+    pub run_id: RunId,
+    /// The sites.
+    #[serde(default)]
+    pub sites: Vec<SiteName>,
+    /// The targets of the runs right before it, which promoted nothing.
+    #[serde(rename = "earlierTargets", default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_targets: Vec<SiteName>,
+}
+
+impl SpareAckers {
+    /// An entry without sites.
+    pub const fn new(run_id: RunId) -> Self {
+        Self {
+            run_id,
+            sites: Vec::new(),
+            earlier_targets: Vec::new(),
+        }
+    }
 }
 
 /// The observed state of a site.
@@ -397,6 +448,8 @@ pub struct UnattributedFence {
 
 /// The condition that summarises an automation hold (PF-HLD-01).
 pub const HELD_CONDITION: &str = "AutomaticFailoverHeld";
+/// The condition that new transactions reach the archive. Only a group that has an archive has it.
+pub const ARCHIVING_CONDITION: &str = "Archiving";
 
 /// The condition that one promotable site is writable and every replica that a failover may need replicates from it.
 pub const READY_CONDITION: &str = "Ready";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{ChannelSettings, ServerSettings};
-use crate::latest::RelayLogFiles;
+use crate::relay_log::RelayLogFiles;
 use crate::requirements::Version;
 use crate::sql::quoted;
 
@@ -91,7 +91,6 @@ const FILTER_COLUMNS: [&str; 8] = [
 /// A result lacks a value, or has one that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is missing or malformed in the server's settings")]
-#[non_exhaustive]
 pub struct ParseSettingsError(&'static str);
 
 /// The statements for [`parse_settings`]. If the Performance Schema is disabled, the table of global filters is empty.

@@ -9,8 +9,7 @@ use bloodraven_kubernetes::KubernetesStore;
 use bloodraven_mysql::{MysqlDatabase, MysqlOptions, MysqlSession};
 use bloodraven_ports::{Database as _, DatabaseError, ServerAddress};
 use bloodraven_service::SystemClock;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupStatus, ServerUuid, SiteSpec};
+use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteSpec};
 
 use crate::task::Task;
 

@@ -16,7 +16,7 @@ use bloodraven_bucket::Bucket;
 use bloodraven_controllers::restore::{Backup, RestoreError};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::OutsideDonor;
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use bloodraven_types::lineage::LineageEntry;
 
 use self::accounts::Accounts;

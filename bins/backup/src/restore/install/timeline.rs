@@ -9,9 +9,8 @@ use bloodraven_controllers::restore::read_claim;
 use bloodraven_failover::lineage;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
+use bloodraven_types::{Group, SiteName};
 use tokio::time::{Instant, sleep};
 
 use crate::restore::present_transactions;

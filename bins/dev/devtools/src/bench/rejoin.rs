@@ -7,8 +7,8 @@ use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
+use bloodraven_types::Group;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use super::switchover::{HOME, REMOTE};

@@ -43,7 +43,7 @@ pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyho
     drop(heartbeat);
     wait_for_writes(ledger, WRITES_BETWEEN_RUNS).await?;
 
-    let previous = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
+    let previous = stack.read_group().await?.status.emergency.map(|run| run.run_id);
     println!("killing mysqld of {killed_site} with SIGKILL");
     let from = ledger.running.now();
     stack.lab().kill(&ProcessName::mysql(&killed_site)).await?;

@@ -13,9 +13,8 @@ use bloodraven_stack::{
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Demo;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_types::Phase;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Phase};
 use serde_json::json;
 
 use super::outcome::{CacheOutcome, ClientErrors, LedgerOutcome, Outcome, PhaseOutcome, RunOutcome};

@@ -11,7 +11,8 @@ use bloodraven_lab::{ProcessName, Series};
 use bloodraven_stack::{OutsideServer, Stack, StackOptions, is_followed};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::Group;
+use bloodraven_types::source::SourceState;
 
 use super::output::print_heading;
 
@@ -66,11 +67,7 @@ pub(super) async fn run_demo(workspace: &Workspace) -> Result<Stack> {
     print_heading("cutover");
     run_verb(&stack, "cutover", &[]).await?;
     let awaits_source = |group: &Group| {
-        let cutover = group
-            .added_status
-            .source
-            .as_ref()
-            .and_then(|source| source.cutover.as_ref());
+        let cutover = group.status.source.as_ref().and_then(|source| source.cutover.as_ref());
         cutover.is_some_and(|cutover| cutover.awaits_source)
     };
     stack

@@ -196,7 +196,7 @@ impl Scenario<'_> {
             .gtid_set;
 
         println!("killing mysqld of {source} with SIGKILL");
-        let previous = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
+        let previous = stack.read_group().await?.status.emergency.map(|run| run.run_id);
         stack.lab().kill(&ProcessName::mysql(&source)).await?;
         println!("{}", stack.wait_for_emergency(previous, RUN_TIMEOUT).await?.message);
         drop(cut);

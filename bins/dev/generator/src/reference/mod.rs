@@ -22,12 +22,12 @@ use std::fmt::Write as _;
 use anyhow::bail;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Generated;
+use bloodraven_types::EventReason;
 use bloodraven_types::enums::{
     ConvergenceReason, ConvergenceState, DeferReason, EmergencyCause, EmergencyOutcome, EmergencyPhase,
     EmergencyWaitReason, OnCooldown, OnSyncTimeout, Outcome, Phase, Reason, SiteRole, StepState, Unpromotable,
     WaitReason, Warning,
 };
-use bloodraven_types::latest::AnyEventReason;
 
 use crate::files::Files;
 use crate::generated::write_or_compare;
@@ -184,7 +184,7 @@ fn reasons() -> String {
 }
 
 fn events() -> String {
-    let rows = AnyEventReason::all().map(|event| {
+    let rows = EventReason::ALL.iter().map(|event| {
         let kind = if event.is_warning() { "Warning" } else { "Normal" };
         vec![code(event.as_str()), kind.to_owned(), plain(event.meaning())]
     });

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
-use bloodraven_messages::latest::{FACTS, PARTS, Part};
+use bloodraven_messages::v1::{FACTS, PARTS, Part};
 use bloodraven_tasks::Workspace;
 
 use super::producers::fact_variant;
@@ -53,7 +53,7 @@ fn set<'a>(names: &[&'a str]) -> BTreeSet<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_messages::latest::Role;
+    use bloodraven_messages::v1::Role;
 
     use super::*;
 

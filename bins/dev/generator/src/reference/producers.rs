@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::bail;
-use bloodraven_messages::latest::FACTS;
+use bloodraven_messages::v1::FACTS;
 use bloodraven_tasks::Workspace;
 use bloodraven_types::enums::{EmergencyWaitReason, Outcome, Reason, WaitReason, Warning};
 

@@ -4,12 +4,11 @@
 use bloodraven_archive::running_operation;
 use bloodraven_failover::archiver;
 use bloodraven_failover::restore::is_replacing_data;
-use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{
     NotableTransaction, Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest,
 };
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::{counted, escape_controls};
+use bloodraven_types::{Group, Timestamp};
 
 use super::columns::{fields, table};
 use super::formatting::{age, ago, or_placeholder};

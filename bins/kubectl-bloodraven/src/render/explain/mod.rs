@@ -16,10 +16,9 @@ use bloodraven_types::enums::{
     EmergencyOutcome, EmergencyWaitReason, Outcome, Phase, Reason, RecoveryState, WaitReason,
 };
 use bloodraven_types::group::{FAILOVER_READY_CONDITION, HELD_CONDITION, READY_CONDITION, SiteStatus};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{EmergencyFailover, SiteState, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
 
 use super::emergency::{cause, loss_rows};
 use super::formatting::{ago, duration_between};

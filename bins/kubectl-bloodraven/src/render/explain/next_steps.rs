@@ -5,9 +5,8 @@ use bloodraven_failover::status::readiness::{NEEDED_CONTROLLERS, reason};
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::latest::Group;
 use bloodraven_types::pods::{INSTANCE_LABEL, SITE_LABEL};
-use bloodraven_types::{SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 use clap::ValueEnum as _;
 
 use crate::args::Kind;

@@ -63,10 +63,10 @@ fn each_state_is_explained() {
 fn a_target_that_never_catches_up() {
     let waits = json!({ "admission": { "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "TargetLagging" }});
     let mut stored = Fixture::admitting("Admitting").run(waits).value();
-    let behind = explain(&bloodraven_crd::latest::read(stored.clone()).unwrap(), None, now());
+    let behind = explain(&bloodraven_crd::read(stored.clone()).unwrap(), None, now());
     assert!(!behind.contains("cannot catch up"), "{behind}");
     stored["status"]["sites"][1]["recoveryState"] = json!("NeedsReclone");
-    let never = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
+    let never = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
     for words in ["cannot catch up", "kubectl bloodraven reclone orders pdx --cold"] {
         assert!(never.contains(words), "{words}: {never}");
     }
@@ -78,13 +78,13 @@ fn problems_are_reported_first() {
     let error = "replication has stopped with an error: 1050 Table 't' already exists";
     let mut stored = Fixture::idle().value();
     stored["status"]["activeSite"] = json!(null);
-    let two_writers = bloodraven_crd::latest::read(stored.clone()).unwrap();
+    let two_writers = bloodraven_crd::read(stored.clone()).unwrap();
     assert!(!explain(&two_writers, None, now()).contains("no site accepts writes"));
     stored["status"]["sites"][0]["state"] = json!("unreachable");
     stored["status"]["sites"][1]["sourceConvergenceState"] = json!("Pending");
     stored["status"]["sites"][1]["sourceConvergenceReason"] = json!("MutationFailed");
     stored["status"]["sites"][1]["message"] = json!(error);
-    let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
+    let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
     for words in [
         "no site accepts writes",
         "an emergency failover starts",
@@ -106,7 +106,7 @@ fn a_lost_primary_and_two_writers_are_reported() {
     ] {
         let mut stored = Fixture::idle().value();
         stored["status"]["sites"][site]["state"] = json!(state);
-        let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
+        let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
         assert!(output.contains(expected), "{output}");
     }
 }
@@ -116,7 +116,7 @@ fn a_lost_primary_and_two_writers_are_reported() {
 fn it_ends_with_the_runbook() {
     let sections = |mut stored: serde_json::Value| {
         stored["status"]["sites"][2]["state"] = json!("read-only");
-        let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
+        let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
         let links = output
             .lines()
             .filter_map(|line| line.strip_prefix("Runbook: k8s/runbook.md#"));
@@ -211,7 +211,7 @@ fn a_shared_message_is_reported_once() {
     for site in [1, 2] {
         stored["status"]["sites"][site]["message"] = json!("no route");
     }
-    let output = explain(&bloodraven_crd::latest::read(stored).unwrap(), None, now());
+    let output = explain(&bloodraven_crd::read(stored).unwrap(), None, now());
     assert!(output.contains("Sites pdx, ord: no route"), "{output}");
 }
 
@@ -256,7 +256,7 @@ fn only_a_possible_failover_is_promised() {
             "bring back iad or pdx",
         ),
         (
-            bloodraven_crd::latest::read(invalid).unwrap(),
+            bloodraven_crd::read(invalid).unwrap(),
             Liveness::default(),
             "spec.pollInterval",
         ),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bloodraven_failover::ownership::claimant::Claimant;
 use bloodraven_prerequisites::BREAK_ON_RESTART;
 use bloodraven_types::cache::CacheEngine;
-use bloodraven_types::latest::{AddedEventReason, Group};
+use bloodraven_types::{EventReason, Group};
 
 use self::plan::{UpgradeStep, first_step, next_step};
 use super::members::{self, Member};
@@ -61,11 +61,9 @@ pub(super) async fn run(
     match &outcome {
         Ok(Outcome::Completed) => {
             let message = "the cache master has restarted with its data, and its outdated replicas were restarted";
-            emit_event(server, &group, AddedEventReason::DragonflyUpgradeCompleted, message).await;
+            emit_event(server, &group, EventReason::DragonflyUpgradeCompleted, message).await;
         }
-        Ok(Outcome::Failed(problem)) => {
-            emit_event(server, &group, AddedEventReason::DragonflyUpgradeFailed, problem).await
-        }
+        Ok(Outcome::Failed(problem)) => emit_event(server, &group, EventReason::DragonflyUpgradeFailed, problem).await,
         Ok(Outcome::Postponed(_)) | Err(_) => {}
     }
     outcome
@@ -101,13 +99,7 @@ impl Upgrade<'_> {
             return Ok(Outcome::Postponed("the group has changed".to_owned()));
         }
         print_progress(self.start, &step.to_string());
-        emit_event(
-            server,
-            before,
-            AddedEventReason::DragonflyUpgradeStarted,
-            &step.to_string(),
-        )
-        .await;
+        emit_event(server, before, EventReason::DragonflyUpgradeStarted, &step.to_string()).await;
         let mut restarted = Vec::new();
         let mut last = (UpgradeStep::WaitForPromoter, Instant::now());
         loop {

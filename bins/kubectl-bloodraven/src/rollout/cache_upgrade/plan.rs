@@ -4,9 +4,9 @@ use bloodraven_failover::cache_topology::upgrade::current_snapshot;
 use bloodraven_failover::ownership::hold;
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole, CacheSiteStatus};
+use bloodraven_types::cache_snapshot::SnapshotState;
 use bloodraven_types::group::READY_CONDITION;
-use bloodraven_types::latest::{Group, SnapshotState};
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::rollout::members::{Member, Workload};
 use crate::rollout::plan::{Step, cache_status, is_left_out, settled_primary};

@@ -5,7 +5,7 @@ use bloodraven_failover::planned::{self, Refusal};
 use bloodraven_mysql::keyring::SecretKeys;
 use bloodraven_types::Reason;
 use bloodraven_types::annotation::ROTATING_KEYRING;
-use bloodraven_types::latest::{KeyNumber, NeededKey};
+use bloodraven_types::encryption::{KeyNumber, NeededKey};
 
 use super::*;
 use crate::rollout::keys::compare;
@@ -32,7 +32,7 @@ impl Cluster {
         let (member, key) = (self.member(&format!("mysql-{site}")), KeyNumber(number));
         (member.key_secret, member.key) = (Some("keys".to_owned()), Some(key));
         let needed = NeededKey::new(key, secret(&BOTH).keys[&key].fingerprint());
-        self.group.added_status.encryption = record_keys(&self.group, &SiteName::new(site), Some(&needed)).unwrap();
+        self.group.status.encryption = record_keys(&self.group, &SiteName::new(site), Some(&needed)).unwrap();
     }
 
     fn step_with(&self, entries: &[(&str, u8)]) -> String {
@@ -66,7 +66,7 @@ fn sites_rotate_in_order() {
         cluster.use_key(site, 2);
     }
     assert_eq!(cluster.step_with(&BOTH[1..]), "the rollout is complete");
-    cluster.group.added_status.encryption.get_mut("iad").unwrap().incomplete = true;
+    cluster.group.status.encryption.get_mut("iad").unwrap().incomplete = true;
     assert!(cluster.step_with(&BOTH).starts_with("waiting: iad has not confirmed"));
 }
 

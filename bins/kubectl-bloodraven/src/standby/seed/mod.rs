@@ -23,9 +23,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 use bloodraven_prerequisites::{Severity, guard_statements};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::{Group, SourceState};
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{SiteName, SiteSpec};
+use bloodraven_types::source::SourceState;
+use bloodraven_types::{Group, SiteName, SiteSpec};
 
 use super::accounts::Accounts;
 use super::checks::{self, SiteVariables, Source};
@@ -234,7 +234,7 @@ impl Seeding<'_> {
         };
         let claimed = claim::acquire(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
         let (claimed, _) = claimed?;
-        if !standby::is_head(&claimed, &self.head.name) || claimed.added_spec != group.added_spec {
+        if !standby::is_head(&claimed, &self.head.name) || claimed.spec.source != group.spec.source {
             if !is_repeated {
                 claim::release_if_held(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
             }

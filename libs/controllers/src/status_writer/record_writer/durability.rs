@@ -8,9 +8,8 @@ use bloodraven_failover::planned::{marked, stall};
 use bloodraven_failover::status::{operations, readiness, summary};
 use bloodraven_failover::{Effect, Input, LogLine, Step, Verdict, Write, deadlines};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
-use bloodraven_types::latest::Group;
 use bloodraven_types::marker::TerminalMarker;
-use bloodraven_types::{EventReason, GroupStatus, ObjectUid, RunId, Timestamp, annotation};
+use bloodraven_types::{EventReason, Group, GroupStatus, ObjectUid, RunId, Timestamp, annotation};
 
 use super::{InputResult, RecordWriter};
 
@@ -223,15 +222,15 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             return;
         };
         let operations = operations::latest_operations(group, self.record.clock.now());
-        if operations == group.added_status.operations {
+        if operations == group.status.operations {
             return;
         }
         let mut next = Group::clone(group);
-        next.added_status.operations = operations;
+        next.status.operations = operations;
         self.seen.operations_failed = match self.record.store.write_status(&next, &next.status).await {
             Ok(committed) => {
                 // An outdated CRD drops the field.
-                let is_dropped = committed.added_status.operations.is_empty();
+                let is_dropped = committed.status.operations.is_empty();
                 self.record_own_version(committed);
                 is_dropped.then_some(now)
             }

@@ -7,8 +7,7 @@ use std::time::Duration;
 use bloodraven_failover::Input;
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::prefetch::{PREFETCH_MAX_AGE, is_due, is_prefetched};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, RunId, RunRef};
+use bloodraven_types::{Fact, Group, RunId, RunRef};
 
 /// How many queued facts are kept during one write. Only two kinds of fact are useful here.
 const MAX_PENDING: usize = 8;

@@ -9,8 +9,7 @@ use std::time::Duration;
 use bloodraven_failover::lease::AckersStopped;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{DatabaseError, DatabaseSession, Locked, Ports, SemiSyncReplica, ServerAddress};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{HolderIdentity, RunRef, SiteName, SiteState};
+use bloodraven_types::{Group, HolderIdentity, RunRef, SiteName, SiteState};
 use futures::future::join_all;
 
 use crate::common::step_context::{CancelFlag, StepContext};

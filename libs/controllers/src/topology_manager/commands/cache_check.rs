@@ -8,9 +8,8 @@ use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::enums::{Check, OnSyncTimeout};
 use bloodraven_types::fact::{Refused, Waiting};
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::{Reason, SiteName, WaitReason};
+use bloodraven_types::{Group, Reason, SiteName, WaitReason};
 
 use crate::common::step_context::{ReceivedCommand, StepContext};
 

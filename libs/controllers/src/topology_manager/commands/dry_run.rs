@@ -11,10 +11,9 @@ use bloodraven_failover::standby;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
 use bloodraven_types::text::counted;
-use bloodraven_types::{RunId, SiteName, WaitReason};
+use bloodraven_types::{Group, RunId, SiteName, WaitReason};
 
 use crate::common::admissions::Admissions;
 use crate::common::lease;

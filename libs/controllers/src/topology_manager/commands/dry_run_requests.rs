@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars, StoreError};
-use bloodraven_types::SiteName;
 use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, told};
 use bloodraven_types::enums::Check;
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
+use bloodraven_types::{Group, SiteName};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -18,10 +18,10 @@ use bloodraven_ports::{Bus, Clock, DatabaseSession, GroupStore, LeaseError, Leas
 use bloodraven_types::emergency::{EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lease::Consented;
 use bloodraven_types::{
-    ConfigDuration, Fact, HolderIdentity, LeaseDuration, LeaseEpoch, MonotonicTime, ServerUuid, SiteName, SiteRole,
+    ConfigDuration, Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, MonotonicTime, ServerUuid, SiteName,
+    SiteRole,
 };
 
 pub use self::waits::Waits;

@@ -15,8 +15,7 @@ use bloodraven_ports::{Actor, Bus, Clock, GroupStore, Ports, PresenceReply, Side
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{Fact, Granted, Waiting};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Timestamp, WaitReason};
+use bloodraven_types::{Group, Timestamp, WaitReason};
 
 use crate::common::lease;
 use crate::common::probe;

@@ -19,8 +19,7 @@ use bloodraven_failover::planned::spare_ackers::may_have_spares;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::Waiting;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Command, Fact, GroupKey};
+use bloodraven_types::{Command, Fact, Group, GroupKey};
 
 use self::end_lease::{Waits, end_lease};
 use self::spare_ackers::{ATTACH_TIMEOUT, Attachment};

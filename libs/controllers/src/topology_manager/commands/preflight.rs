@@ -15,11 +15,10 @@ use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{RunId, SiteName};
+use bloodraven_types::{Group, RunId, SiteName};
 
 use crate::common::step_context::StepContext;
 use crate::common::{inspection, lease, proxies};

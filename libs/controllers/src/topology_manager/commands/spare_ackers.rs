@@ -12,8 +12,7 @@ use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::replica::{Desired, Mandate, RecordChange, Spare};
 use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::fact::Granted;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{RunId, SiteSpec};
+use bloodraven_types::{Group, RunId, SiteSpec};
 use futures::future::{BoxFuture, join_all, try_join_all};
 
 use crate::common::step_context::{CancelFlag, StepContext};

@@ -13,8 +13,7 @@ use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandid
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, Fact, SiteRole, SiteState};
+use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
 use futures::future::{Either, select};
 
 use super::ackers::find_unlisted_ackers;
@@ -170,13 +169,13 @@ async fn with_source_shutdown<P: Ports, X: Sidecars>(
     let was_silent = fitness::status_of(group, &source.name).is_some_and(probe::has_timed_out);
     let access = group.into();
     let (mut surveyed, report) = match select(is_running, survey).await {
-        Either::Left((true, survey)) => futures::join!(survey, sidecars.report(&access, source)),
+        Either::Left((true, survey)) => futures::join!(survey, sidecars.status(&access, source)),
         Either::Left((false, survey)) => return survey.await,
         Either::Right((surveyed, is_running)) => {
             if was_silent || timeout(&ctx.clock, OPTIONAL_PROBE_TIMEOUT, is_running).await != Some(true) {
                 return surveyed;
             }
-            (surveyed, sidecars.report(&access, source).await)
+            (surveyed, sidecars.status(&access, source).await)
         }
     };
     let shutdown = report.ok().and_then(|report| report.unfenced_shutdown);

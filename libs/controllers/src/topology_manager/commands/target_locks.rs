@@ -4,11 +4,10 @@ use bloodraven_failover::kills::{KillReason, Obstacle, Suspects};
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::termination::target_locks_to_kill;
 use bloodraven_ports::{Clock, DatabaseError, GroupStore, Ports, ServerAddress};
-use bloodraven_types::SiteSpec;
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::NamedSession;
-use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
+use bloodraven_types::{Group, SiteSpec};
 
 use crate::common::kills::Kills;
 use crate::common::step_context::{ReceivedCommand, StepContext};

@@ -8,10 +8,9 @@ use bloodraven_failover::durability;
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
-use bloodraven_types::SiteRole;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteRole};
 
 use crate::common::step_context::StepContext;
 use crate::topology_manager::commands::preflight::INIT_CONNECT_FAILED;

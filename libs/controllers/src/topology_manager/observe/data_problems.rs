@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::data_problems::{is_unseen, select};
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
-use bloodraven_types::GroupKey;
+use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::{DataProblems, Group};
+use bloodraven_types::{Group, GroupKey};
 
 use crate::common::step_context::StepContext;
 
@@ -46,7 +46,7 @@ pub(super) async fn save<P: Ports>(
 ) {
     let (key, current) = (&group.key, select(group, sites));
     // An earlier process may have saved the problems of a standby, and stopped at its cutover.
-    let is_unknown = saved.is_none() && group.added_status.source.is_some();
+    let is_unknown = saved.is_none() && group.status.source.is_some();
     if !is_unknown && saved.as_ref().map_or(current.is_empty(), |saved| *saved == current) {
         return;
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_ports::Clock;
+use bloodraven_types::Group;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
 use futures::FutureExt as _;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 

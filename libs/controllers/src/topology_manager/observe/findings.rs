@@ -7,9 +7,8 @@ use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::{ProbeOutcome, SiteDetector};
 use bloodraven_failover::replica::ConvergenceResult;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{SiteSpec, Timestamp};
+use bloodraven_types::{Group, SiteSpec, Timestamp};
 
 pub(super) struct SiteFindings {
     pub(super) detector: SiteDetector,

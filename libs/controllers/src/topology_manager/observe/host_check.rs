@@ -4,8 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bloodraven_ports::{Clock, HostResponse, Ports, ServerAddress};
-use bloodraven_types::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteSpec};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 

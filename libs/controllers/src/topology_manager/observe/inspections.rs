@@ -7,10 +7,9 @@ use std::time::Duration;
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness;
 use bloodraven_ports::{Clock, Ports};
-use bloodraven_types::Timestamp;
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::SemiSyncSource;
+use bloodraven_types::{Group, Timestamp};
 use tokio::sync::watch;
 
 use super::account_check::AccountCheck;
@@ -152,8 +151,10 @@ mod tests {
                 waiting: 0,
             };
             change(&mut source);
-            let mut commits = CommitActivity::default();
-            commits.semi_sync = Some(source);
+            let commits = CommitActivity {
+                semi_sync: Some(source),
+                ..CommitActivity::default()
+            };
             semi_sync_state(&commits)
         };
         let healthy = state(|_| {});

@@ -3,8 +3,8 @@
 use bloodraven_failover::encryption::record_keys;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{GroupStore, StoreError};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::{AddedEventReason, Group, NeededKey};
+use bloodraven_types::encryption::NeededKey;
+use bloodraven_types::{EventReason, Group, SiteName};
 
 /// Sends no request unless the report differs from `known`.
 pub(super) async fn record(
@@ -22,12 +22,12 @@ pub(super) async fn record(
     let Some(sites) = record_keys(&group, site, report).filter(|_| may_write) else {
         return Ok(());
     };
-    group.added_status.encryption = sites;
+    group.status.encryption = sites;
     store.write_status(&group, &group.status).await?;
     if let Some(problem) = report.and_then(|needed| needed.problem.as_ref()) {
         let message = format!("a new pod of \"{site}\" could not start: {problem}");
         store
-            .emit_event(&group, AddedEventReason::EncryptionKeyMissing, &message)
+            .emit_event(&group, EventReason::EncryptionKeyMissing, &message)
             .await;
     }
     Ok(())

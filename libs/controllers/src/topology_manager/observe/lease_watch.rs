@@ -7,8 +7,7 @@ use bloodraven_failover::health::detection::LastPrimary;
 use bloodraven_failover::health::renewals::LastRenewal;
 use bloodraven_ports::{Clock, LeaseError, LeaseStore, Ports};
 use bloodraven_types::emergency::LeaseSight;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, LeaseDuration, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
+use bloodraven_types::{Group, GroupKey, LeaseDuration, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

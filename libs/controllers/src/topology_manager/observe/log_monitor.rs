@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bloodraven_failover::binary_logs::problems::{AT_RISK, Reports, SiteReport, UNMANAGED};
 use bloodraven_failover::{archiver, binary_logs, fitness};
-use bloodraven_types::latest::{Group, SidecarReport};
-use bloodraven_types::{SiteName, SiteState, Timestamp};
+use bloodraven_types::lease::SidecarStatus;
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 use tokio::sync::watch;
 
 use crate::topology_manager::report::{Report, Reporter};
@@ -41,7 +41,7 @@ impl LogMonitor {
     }
 
     /// `answer` is `None` if the sidecar did not respond.
-    pub(crate) fn record_poll(&mut self, group: &Group, site: &SiteName, answer: Option<&SidecarReport>) {
+    pub(crate) fn record_poll(&mut self, group: &Group, site: &SiteName, answer: Option<&SidecarStatus>) {
         let is_down = fitness::status_of(group, site).is_some_and(|status| status.state == SiteState::Unreachable);
         let found = match answer {
             _ if is_down || !binary_logs::is_enabled(group) => SiteReport::default(),

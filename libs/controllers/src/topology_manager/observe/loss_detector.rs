@@ -20,13 +20,12 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, GroupStore, Ports};
-use bloodraven_types::GroupKey;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    EmergencyFailover, Epoch, EventReason, Fact, Revision, RunId, RunRef, SiteName, SiteState, StepState, Timestamp,
+    EmergencyFailover, Epoch, EventReason, Fact, Group, GroupKey, Revision, RunId, RunRef, SiteName, SiteState,
+    StepState, Timestamp,
 };
 
 use crate::common::pace::Pace;

@@ -10,8 +10,8 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_ports::{Clock, GroupStore, Ports, SitesUpdate, StoreError};
-use bloodraven_types::latest::{DataProblems, Group};
-use bloodraven_types::{EventReason, SiteState};
+use bloodraven_types::data_problems::DataProblems;
+use bloodraven_types::{EventReason, Group, SiteState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -8,9 +8,8 @@ use bloodraven_failover::durability;
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Clock, Ports, ServerAddress};
-use bloodraven_types::SiteName;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 use tokio::sync::{Notify, watch};
 
 use crate::common::probe::Prober;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bloodraven_failover::status::readiness::{self, Debounce};
 use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

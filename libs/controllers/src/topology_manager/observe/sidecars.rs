@@ -9,8 +9,7 @@ use bloodraven_failover::binary_logs;
 use bloodraven_failover::standby;
 use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, GroupStore, Ports, Sidecars};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::{Group, SidecarReport};
-use bloodraven_types::{EventReason, SiteName, SiteRole, Timestamp};
+use bloodraven_types::{EventReason, Group, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -115,7 +114,7 @@ impl SidecarState {
         let name = &site.name;
         let mut found = Vec::new();
         let answer = if group.spec.write_lease.enabled || binary_logs::is_enabled(group) {
-            Some(sidecars.report(&group.into(), site).await)
+            Some(sidecars.status(&group.into(), site).await)
         } else {
             None
         };
@@ -127,11 +126,7 @@ impl SidecarState {
         }
         let (problem, end) = if let Some(answer) = answer.filter(|_| group.spec.write_lease.enabled) {
             match answer {
-                Ok(SidecarReport {
-                    mut status,
-                    unfenced_shutdown,
-                    ..
-                }) => {
+                Ok(mut status) => {
                     if standby::is_standby(group) {
                         match status
                             .problems
@@ -144,7 +139,7 @@ impl SidecarState {
                                 .push("it does not keep the standby read-only; upgrade it".to_owned()),
                         }
                     }
-                    found.push(SiteChange::UnfencedShutdown(unfenced_shutdown.is_some()));
+                    found.push(SiteChange::UnfencedShutdown(status.unfenced_shutdown.is_some()));
                     found.push(SiteChange::SavedTail(status.saved_tail));
                     let said = || format!("the sidecar of \"{name}\" is not ready: {}", status.problems.join("; "));
                     ((!status.problems.is_empty()).then(said), status.certificate_end)
@@ -248,6 +243,9 @@ mod tests {
                 problems: Vec::new(),
                 certificate_end: (site.name.as_str() == SOURCE).then_some(end),
                 saved_tail: None,
+                binary_logs: None,
+                unfenced_shutdown: None,
+                needed_key: None,
             })
         }
     }

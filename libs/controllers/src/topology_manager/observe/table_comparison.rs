@@ -6,9 +6,8 @@ use std::time::Duration;
 use bloodraven_failover::fitness::tables::{self, ComparedTables};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
-use bloodraven_types::ServerUuid;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, ServerUuid};
 
 use crate::common::step_context::StepContext;
 

@@ -7,9 +7,8 @@ use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
 use bloodraven_failover::standby;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ServerAddress};
-use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EventReason, GroupKey, ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
 
 use super::{Blocked, HeldClaim, address, take_claim};
 use crate::common::fence_blockers::ClearedBlockers;

@@ -8,8 +8,8 @@ use super::reclone::{self, RecloneProgress};
 use super::{Blocked, schedule};
 use bloodraven_failover::repair::reclone::{active_reclone, automatic};
 use bloodraven_ports::{Clock, Ports};
+use bloodraven_types::Group;
 use bloodraven_types::annotation::RECLONE_SITE;
-use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

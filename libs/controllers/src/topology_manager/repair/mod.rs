@@ -24,8 +24,7 @@ use bloodraven_failover::repair::{self, reassert::ReassertObstacle};
 use bloodraven_ports::{Authority, Clock, DatabaseError, GroupStore, Locked, Ports, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{ConfigDuration, Epoch, GroupKey, SiteName};
+use bloodraven_types::{ConfigDuration, Epoch, Group, GroupKey, SiteName};
 
 pub use fence::{FenceResult, fence_foreign, fence_second_writer};
 pub use reassert::reassert;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bloodraven_failover::kills::{KillReason, Obstacle, ReplicaReaders, promotion_to_watch};
 use bloodraven_failover::status::history;
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
+use bloodraven_types::Group;
 use bloodraven_types::group::FailoverRecord;
-use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

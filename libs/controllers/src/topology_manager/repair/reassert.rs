@@ -5,8 +5,7 @@ use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::repair::{self, IdentifiedPrimary, reassert as rule};
 use bloodraven_ports::{Clock, GroupStore, Ports, ServerObservation, Sidecars};
 use bloodraven_types::group::GroupStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, GroupKey, ServerUuid, StepState};
+use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, StepState};
 
 use super::{Blocked, HeldClaim, take_claim_with_fallback};
 use crate::common::lease;

@@ -23,8 +23,7 @@ use bloodraven_failover::restore::deferred;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, GroupStore, Ports};
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, Reclone, SiteName};
+use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
 
 pub use begin::{begin, begin_automatic};
 

@@ -9,8 +9,7 @@ use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::without_writer::WriteOutage;
 use bloodraven_failover::repair::{ObservedState, RepairDecision, Resolution, choose_repair};
 use bloodraven_ports::{Clock, GroupStore, LeaseStore, Ports, Sidecars, StoreError};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, SiteName, WriteLease};
+use bloodraven_types::{EventReason, Group, SiteName, WriteLease};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -9,8 +9,7 @@ use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::enums::ConvergenceState;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Phase, SiteSpec};
+use bloodraven_types::{Group, Phase, SiteSpec};
 use tokio::sync::watch;
 
 use crate::common::step_context::StepContext;

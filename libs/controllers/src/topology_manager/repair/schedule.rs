@@ -3,10 +3,9 @@
 
 use bloodraven_failover::repair::schedule as rule;
 use bloodraven_ports::{Authority, DatabaseError, DatabaseSession, GroupStore, Locked, Ports};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::schedule::EventSchedule;
-use bloodraven_types::{EventReason, GroupKey, SiteName};
+use bloodraven_types::{EventReason, Group, GroupKey, SiteName};
 
 use super::{Blocked, address};
 use crate::common::step_context::StepContext;

@@ -13,8 +13,8 @@ use bloodraven_failover::standby::{self, Finding, Mark, cutover as cutover_rule}
 use bloodraven_failover::{fitness, restore};
 use bloodraven_ports::{Clock, GroupStore, Ports, Sidecars, SourceRead, StoreError};
 use bloodraven_types::annotation::{CUTOVER, STANDBY};
-use bloodraven_types::latest::{AddedEventReason, Group, SourceState, WritesStopped};
-use bloodraven_types::{ResourceVersion, SiteName, SiteRole, SiteSpec, SiteState};
+use bloodraven_types::source::{SourceState, WritesStopped};
+use bloodraven_types::{EventReason, Group, ResourceVersion, SiteName, SiteRole, SiteSpec, SiteState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -59,10 +59,10 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
     /// Runs until cancelled, or until the group's sender is dropped.
     pub(crate) async fn run(mut self, mut watched: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
         let has_work = |group: &Group| {
-            let is_open = |status: &bloodraven_types::latest::SourceStatus| status.state != SourceState::CutOver;
+            let is_open = |status: &bloodraven_types::source::SourceStatus| status.state != SourceState::CutOver;
             standby::is_standby(group)
                 || Mark::due(group).is_some()
-                || group.added_status.source.as_deref().is_some_and(is_open)
+                || group.status.source.as_deref().is_some_and(is_open)
         };
         loop {
             let next = async { Some(watched.wait_for(|group| has_work(group)).await.ok()?.clone()) };
@@ -128,7 +128,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let followed = self.follow(&group, &head).await?;
         let now = self.ctx.clock.now();
         let observe = |group: &mut Group| {
-            if let Some(status) = group.added_status.source.as_deref_mut().filter(|_| stopped.is_some()) {
+            if let Some(status) = group.status.source.as_deref_mut().filter(|_| stopped.is_some()) {
                 status.writes_stopped.clone_from(&stopped);
             }
             if let Some(followed) = followed.as_ref().filter(|_| standby::is_head(group, &head.name)) {
@@ -213,7 +213,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let message = format!("\"{site}\" is the head of the standby");
         self.ctx
             .store
-            .emit_event(&written, AddedEventReason::HeadChanged, &message)
+            .emit_event(&written, EventReason::HeadChanged, &message)
             .await;
         Ok(written)
     }
@@ -229,8 +229,10 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             let lease = lease::read_current(&self.ctx.store, group)
                 .await
                 .map_err(|error| Blocked::Other(error.to_string()))?;
-            let mut own = WritesStopped::default();
-            own.former_primary = lease.map(|lease| lease.holder.site.clone());
+            let own = WritesStopped {
+                former_primary: lease.map(|lease| lease.holder.site.clone()),
+                ..WritesStopped::default()
+            };
             return Ok(Some(own).filter(|own| {
                 own.former_primary
                     .as_ref()
@@ -322,7 +324,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             }
             if group.uid != known.uid
                 || standby::generation(&group) != standby::generation(known)
-                || group.added_spec != known.added_spec
+                || group.spec.source != known.spec.source
             {
                 break;
             }
@@ -341,11 +343,11 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         };
         tracing::info!(group = %now.key, state = %status.state, detail = status.message, "the relation to the source has changed");
         let reason = if status.state == SourceState::Following {
-            AddedEventReason::SourceFollowed
+            EventReason::SourceFollowed
         } else if [SourceState::Connecting, SourceState::SourceBehind].contains(&status.state) {
             return;
         } else {
-            AddedEventReason::SourceNotFollowed
+            EventReason::SourceNotFollowed
         };
         let message = format!("{}: {}", status.address, status.message);
         self.ctx.store.emit_event(now, reason, &message).await;

@@ -82,7 +82,7 @@ fn a_promotion_survives_every_crash() {
         });
         let is_over = fixture.world.run(CrashAfter::after(awaits, passes)).unwrap().is_some();
         fixture.run_reconciler(6);
-        let master = fixture.world.group().base.status.dragonfly.unwrap().active_site;
+        let master = fixture.world.group().status.dragonfly.unwrap().active_site;
         assert_eq!(master, Some(SiteName::new(TARGET)), "{awaits}");
         assert_eq!(
             fixture.caches.state().servers[&SiteName::new(PEER)].replica_of,
@@ -106,7 +106,7 @@ fn a_master_is_replaced_once_its_pod_is_deleted() {
         fixture.labels.deleted.store(is_deleted, Ordering::Relaxed);
         fixture.run_reconciler(5);
         assert_eq!(
-            fixture.world.group().base.status.dragonfly.unwrap().active_site,
+            fixture.world.group().status.dragonfly.unwrap().active_site,
             Some(SiteName::new(master))
         );
     }

@@ -12,8 +12,7 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName, SiteRole};
 
 pub use server::has_writing_init_connect;
 

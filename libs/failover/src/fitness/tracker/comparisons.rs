@@ -5,9 +5,8 @@ use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{Acknowledger, Donor, Replica, Target};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::inspection::CommitActivity;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
-use bloodraven_types::{HolderIdentity, ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, Timestamp};
 
 use super::{Sample, Site, Tracker, was_recloned};
 use crate::fitness::memory::Subject;

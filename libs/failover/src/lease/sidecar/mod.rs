@@ -235,6 +235,9 @@ impl Sidecar {
             problems,
             certificate_end: None,
             saved_tail: None,
+            binary_logs: None,
+            unfenced_shutdown: None,
+            needed_key: None,
         }
     }
 

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{SemiSyncInForce, SiteSpec};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{LeaseDuration, SiteName, SiteRole};
+use bloodraven_types::{Group, LeaseDuration, SiteName, SiteRole};
 
 use crate::durability;
 use crate::lease::HolderSettings;

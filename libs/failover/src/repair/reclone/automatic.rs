@@ -7,10 +7,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
 
 use super::donors::full_copy;
 use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluate_request, gtid_prefix};

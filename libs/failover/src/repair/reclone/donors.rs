@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{FullCopy, SiteJob};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{HolderIdentity, ServerUuid, SiteName};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
 use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::durability;

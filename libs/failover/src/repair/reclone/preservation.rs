@@ -6,9 +6,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::inspection::TableInventory;
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Reclone, SiteName};
+use bloodraven_types::{Group, Reclone, SiteName};
 
 use super::donors::full_copy;
 use super::{Survey, abbreviate, count_transactions, has_discarded_data};

@@ -8,10 +8,9 @@
 //! discarded transactions.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::sql::GTID_TAG_PRIVILEGE;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::DataLoss;
 use crate::checks::gtids;

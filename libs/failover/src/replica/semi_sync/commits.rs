@@ -3,9 +3,8 @@
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::inspection::CommitWait;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
-use bloodraven_types::{SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::rules::{can_do_without, is_unreachable, list, may_help_under_claim, missing_plugin_message, received_sets};
 use crate::durability::{self, AckDuty};

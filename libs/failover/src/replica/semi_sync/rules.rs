@@ -21,7 +21,7 @@ pub(super) fn may_help_under_claim(desired: &Desired<'_>) -> bool {
 pub(super) fn list(desired: &Desired<'_>, is_enabled: bool) -> Actions {
     let (group, site) = (desired.group, desired.name().clone());
     let is_recorded = durability::is_listed_acker(group, &site)
-        && group.added_status.unverified_ackers.is_some()
+        && group.status.unverified_ackers.is_some()
         && (is_enabled || !durability::is_unverified(group, &site));
     Actions::NONE.and_if(!is_recorded, RecordChange::List { site, is_enabled })
 }

@@ -5,7 +5,9 @@
 //! that nobody has looked at, and stops there. That also happens whenever the source begins a new binary log file.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::latest::{ComparedSource, Group, RelayLogFile, RelayLogFiles};
+use bloodraven_types::Group;
+use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
+use bloodraven_types::source::ComparedSource;
 
 use crate::standby::received;
 use crate::view::ServerView;

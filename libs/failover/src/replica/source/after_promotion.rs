@@ -1,7 +1,6 @@
 //! The replicas that cannot wait for the topology manager's next pass after a promotion.
 
-use bloodraven_types::latest::Group;
-use bloodraven_types::{RunRef, Timestamp};
+use bloodraven_types::{Group, RunRef, Timestamp};
 
 use super::repoint::attach;
 use crate::repair::reclone;

@@ -2,9 +2,8 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ConvergenceReason;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
-use bloodraven_types::{SiteSpec, Timestamp};
+use bloodraven_types::{Group, SiteSpec, Timestamp};
 
 use super::repoint::{Repoint, count_running_threads, is_receiver_paused};
 use super::spare::is_stranded_spare;

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::Timestamp;
-use bloodraven_types::latest::{ComparedSource, RelayLogFiles, SourceSpec, SourceState};
 use bloodraven_types::observation::Channel;
+use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::source::{ComparedSource, SourceSpec, SourceState};
 
 use super::admission::{Admission, admit};
 use crate::repair::evidence::is_relay_log_unreadable;

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ConvergenceReason;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::text::counted;
-use bloodraven_types::{SiteSpec, Timestamp};
+use bloodraven_types::{Group, SiteSpec, Timestamp};
 
 use crate::durability;
 use crate::repair::evidence::{DiscardReason, RelayLog, is_relay_log_unreadable, may_discard_relay_log};

@@ -11,8 +11,7 @@ use bloodraven_types::cache::{
 };
 use bloodraven_types::enums::OnSyncTimeout::Proceed;
 use bloodraven_types::group::SiteCacheSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Fact, Phase, Timestamp};
+use bloodraven_types::{EventReason, Fact, Group, Phase, Timestamp};
 
 use super::{FRA, IAD, PDX, World, at, facts, groups, site};
 
@@ -153,8 +152,8 @@ impl Caches {
         run.group.status.dragonfly = self.group.status.dragonfly.take();
         run.deliver_all([facts::cache_offset(Some(100)), facts::cache_synced(100)]);
         run.deliver_all([takeover, facts::promoted(), facts::published()]);
-        self.group.status.planned_failover = run.group.base.status.planned_failover;
-        self.group.status.dragonfly = run.group.base.status.dragonfly;
+        self.group.status.planned_failover = run.group.status.planned_failover;
+        self.group.status.dragonfly = run.group.status.dragonfly;
         self.record_mysql_failover()
     }
 

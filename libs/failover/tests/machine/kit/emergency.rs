@@ -8,8 +8,9 @@ use bloodraven_types::emergency::{
 };
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Command, EventReason, LeaseDuration, LeaseEpoch, ResourceVersion, RunId, SiteState, StepState};
+use bloodraven_types::{
+    Command, EventReason, Group, LeaseDuration, LeaseEpoch, ResourceVersion, RunId, SiteState, StepState,
+};
 use uuid::Uuid;
 
 use super::{IAD, PDX, at, groups, gtids, server, servers, site};

@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use bloodraven_failover::Write;
-use bloodraven_types::annotation;
 use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, DragonflyPlannedFailoverSpec, DragonflySpec, FailoverRecord, PlannedFailoverHold,
     PlannedFailoverSpec, SidecarSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
 };
 use bloodraven_types::hold::StandingHold;
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    ConfigDuration, Epoch, GroupKey, GroupSpec, GroupStatus, ObjectUid, Reason, ResourceVersion, RunId, ServerUuid,
-    SiteName, SiteRole, SiteState, Timestamp,
+    ConfigDuration, Epoch, Group, GroupKey, GroupSpec, GroupStatus, ObjectUid, Reason, ResourceVersion, RunId,
+    ServerUuid, SiteName, SiteRole, SiteState, Timestamp, annotation,
 };
 use uuid::Uuid;
 
@@ -80,7 +78,7 @@ fn site_status(name: &str, state: SiteState) -> SiteStatus {
 
 /// `orders` with `iad` active and everything healthy.
 pub(crate) fn orders() -> Group {
-    Group::from(bloodraven_types::Group {
+    Group {
         key: GroupKey::new("shop", "orders"),
         uid: ObjectUid::new("uid-1"),
         resource_version: ResourceVersion::new("1"),
@@ -110,6 +108,8 @@ pub(crate) fn orders() -> Group {
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
             credentials: None,
+            binary_logs: None,
+            source: None,
         },
         status: GroupStatus {
             active_site: Some(site(IAD)),
@@ -123,7 +123,7 @@ pub(crate) fn orders() -> Group {
         },
         holds: Vec::new(),
         problems: Vec::new(),
-    })
+    }
 }
 
 /// Adds a cache with this policy.

@@ -9,10 +9,9 @@ use bloodraven_failover::replica::{
 };
 use bloodraven_failover::view::ServerView;
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity};
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{SemiSync, SemiSyncReplica, SemiSyncSource, ServerObservation};
+use bloodraven_types::{Group, SiteName};
 
 use super::{FRA, IAD, PDX, at, gtids, server, servers, site};
 

@@ -9,10 +9,9 @@ use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::enums::{OnCooldown, OnSyncTimeout};
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::group::PlannedFailoverHold;
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    Command, EventReason, Fact, Outcome, Phase, PlannedFailover, Reason, ResourceVersion, RunId, RunRef, SiteName,
-    Warning,
+    Command, EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, ResourceVersion, RunId, RunRef,
+    SiteName, Warning,
 };
 use uuid::Uuid;
 

@@ -12,8 +12,9 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
-use bloodraven_types::latest::{RelayLogFiles, SourceSpec};
 use bloodraven_types::observation::ScheduledEvent;
+use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
 use super::{SimSession, WAIT_POLL_INTERVAL};
@@ -176,8 +177,10 @@ impl DatabaseSession for SimSession {
     }
 
     async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
-        let mut activity = CommitActivity::default();
-        activity.semi_sync = self.read_semi_sync().await?.source;
+        let mut activity = CommitActivity {
+            semi_sync: self.read_semi_sync().await?.source,
+            ..CommitActivity::default()
+        };
         (activity.waiting, activity.gtid_executed) = self
             .inspect(|server, now| (server.waiting_commit(now), server.reported_gtid_set()))
             .await?;

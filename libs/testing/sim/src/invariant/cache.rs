@@ -5,9 +5,8 @@ use std::time::Duration;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::CacheTakeover;
 use bloodraven_types::cache::CachePhase;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::Sessions;
-use bloodraven_types::{Phase, PlannedFailover, SiteName, StepState};
+use bloodraven_types::{Group, Phase, PlannedFailover, SiteName, StepState};
 
 use super::Invariant;
 use crate::cache::{CacheReachability, SimCaches};

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::view::primary;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
 
 use super::Invariant;
 use crate::world::{World, WorldState};

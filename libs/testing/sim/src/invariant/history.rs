@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bloodraven_types::latest::Group;
 use bloodraven_types::lease::Promise;
-use bloodraven_types::{LeaseEpoch, Revision, RunId, SiteName, WriteLease};
+use bloodraven_types::{Group, LeaseEpoch, Revision, RunId, SiteName, WriteLease};
 
 use crate::transaction::Transaction;
 

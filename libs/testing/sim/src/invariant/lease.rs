@@ -8,9 +8,8 @@ use bloodraven_failover::planned::follow_up;
 use bloodraven_types::emergency::{EmergencyFailover, StopProof};
 use bloodraven_types::enums::{Durability, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lease::Promise;
-use bloodraven_types::{LeaseEpoch, LeaseState, SiteName, SiteRole, WriteLease};
+use bloodraven_types::{Group, LeaseEpoch, LeaseState, SiteName, SiteRole, WriteLease};
 
 use super::Invariant;
 use crate::call::Call;

@@ -8,8 +8,7 @@ use bloodraven_failover::restore::deferred;
 use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, Outcome, Phase, PlannedFailover, Reason, RunRef, StepState};
+use bloodraven_types::{Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, Reason, RunRef, StepState};
 
 use super::Invariant;
 use crate::processes::{PROBER, RESTORE, TOPOLOGY_MANAGER};
@@ -381,7 +380,11 @@ impl WorldState {
         }
         let advances = active_reclone(before).is_some() && advanced == after.status;
         // A standby's annotation and `status.source` need no claim.
-        let follows = standby::is_standby(after) && before.status == after.status;
+        let follows = standby::is_standby(after)
+            && GroupStatus {
+                source: after.status.source.clone(),
+                ..before.status.clone()
+            } == after.status;
         let own = enlists || advances || follows || of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
             self.record_violation(

@@ -3,10 +3,9 @@
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::automatic;
 use bloodraven_failover::restore::{self, deferred, record};
-use bloodraven_types::SiteName;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use super::Invariant;
 use crate::call::Call;

@@ -4,10 +4,9 @@
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::GroupStatus;
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Rollback, RunResult};
 use bloodraven_types::{
-    Command, ConfigDuration, EmergencyFailover, Outcome, Phase, PlannedFailover, Reason, Timestamp, annotation,
+    Command, ConfigDuration, EmergencyFailover, Group, Outcome, Phase, PlannedFailover, Reason, Timestamp, annotation,
 };
 
 use super::Mutant;
@@ -56,7 +55,7 @@ impl WorldState {
     pub(crate) fn corrupt_write(&self, before: &Group, change: Change) -> Change {
         let Some(mutant) = self.mutant else { return change };
         match change {
-            Change::Status(mut status, added) => {
+            Change::Status(mut status) => {
                 corrupt_claim(mutant, before, &mut status);
                 if let Some(run) = &mut status.planned_failover {
                     corrupt_run(mutant, before.run(), run);
@@ -74,7 +73,7 @@ impl WorldState {
                 if mutant == Mutant::HoldForgotten {
                     status.planned_failover_hold = None;
                 }
-                Change::Status(status, added)
+                Change::Status(status)
             }
             Change::Annotations(mut changes) => {
                 let records = changes.contains_key(annotation::LAST_FAILOVER);

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use bloodraven_controllers::common::watched_groups::{self, GroupFeed, GroupWatchEvent};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt, once, unfold};

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_controllers::publisher::Kind;
 use bloodraven_ports::{NodeTaints, PublicationError, TaintOutcome};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::FutureExt;
 
 use super::groups::{manage_group, watch_events};

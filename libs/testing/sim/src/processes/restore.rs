@@ -11,9 +11,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Database, DatabaseError, GroupStore, OutsideDonor, ReplicationSource, ServerAddress, StoreError,
 };
-use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{GroupStatus, ServerUuid, SiteSpec};
+use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteSpec};
 use futures::StreamExt;
 use tokio::sync::watch;
 use uuid::Uuid;

@@ -10,8 +10,7 @@ use bloodraven_controllers::status_writer::group::{GroupRecords, RecordInput, Re
 use bloodraven_controllers::status_writer::record_writer::{EffectListener, RecordWriter, SiteProber};
 use bloodraven_controllers::status_writer::router::Router;
 use bloodraven_failover::Effect;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 use futures::future::{pending, ready};
 use futures::{FutureExt, Stream, StreamExt, stream};
 

@@ -7,11 +7,10 @@ use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord};
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::latest::Group;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::{
-    ConfigDuration, Epoch, Fact, ObjectUid, ResourceVersion, Revision, RunId, RunRef, ServerUuid, SiteName, SiteRole,
-    annotation,
+    ConfigDuration, Epoch, Fact, Group, ObjectUid, ResourceVersion, Revision, RunId, RunRef, ServerUuid, SiteName,
+    SiteRole, annotation,
 };
 use uuid::Uuid;
 

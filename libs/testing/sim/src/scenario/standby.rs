@@ -12,7 +12,7 @@ use std::time::Duration;
 use bloodraven_failover::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::CUTOVER;
-use bloodraven_types::latest::{CutoverRequest, CutoverState, SourceSpec, SourceState};
+use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};
 use bloodraven_types::{ConfigDuration, SiteName};
 
 use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
@@ -162,7 +162,7 @@ pub(super) async fn drive(world: &World, script: &Script) {
     let (host, port) = address(OUTSIDE);
     world
         .state()
-        .edit(|group| group.added_spec.source = Some(SourceSpec::new(host, port, "source".to_owned())));
+        .edit(|group| group.spec.source = Some(SourceSpec::new(host, port, "source".to_owned())));
     if !complete(world, "the move to the outside server", take_over).await {
         return;
     }
@@ -213,7 +213,7 @@ async fn complete(world: &World, what: &str, mut step: impl FnMut(&mut WorldStat
         world.state().clear_all_faults();
     }
     let mut state = world.state();
-    let status = state.api.group().added_status.source.clone();
+    let status = state.api.group().status.source.clone();
     state.record_violation(
         Invariant::Completion,
         format_args!("{what} does not complete: {status:?}"),
@@ -275,8 +275,10 @@ fn request_cutover(state: &mut WorldState, attempts: &mut u32, fate: Fate) {
     if *attempts > 0 && !(has_failed && is_stopped) {
         return;
     }
-    let mut request = CutoverRequest::default();
-    request.accept_loss = *attempts > 0 && fate != Fate::Survives;
+    let mut request = CutoverRequest {
+        accept_loss: *attempts > 0 && fate != Fate::Survives,
+        ..CutoverRequest::default()
+    };
     *attempts += 1;
     (request.id, request.generation, request.timeout) = (attempts.to_string(), 1, Some(ConfigDuration::seconds(30)));
     if request.accept_loss {
@@ -290,7 +292,7 @@ fn request_cutover(state: &mut WorldState, attempts: &mut u32, fate: Fate) {
 
 /// How the group's time as a standby has ended.
 pub(super) fn summarize(state: &WorldState) -> &'static str {
-    let status = state.api.group().added_status.source.as_deref();
+    let status = state.api.group().status.source.as_deref();
     match status.and_then(|status| status.cutover.as_ref()) {
         Some(cutover) if cutover.state == CutoverState::Succeeded && cutover.forced => "forced",
         Some(cutover) if cutover.state == CutoverState::Succeeded => "proven",

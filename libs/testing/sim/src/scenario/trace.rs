@@ -99,7 +99,6 @@ fn describe_event(event: &Event) -> (String, String) {
             format!("planned failover: claim released (why {why})"),
         ),
         Event::Emitted(reason, message) => ("event".to_owned(), format!("{reason}: {message}")),
-        Event::EmittedAdded(reason, message) => ("event".to_owned(), format!("{reason}: {message}")),
         Event::Labelled(roles) => {
             let roles: Vec<String> = roles.iter().map(|(site, role)| format!("{site} {role:?}")).collect();
             ("labels".to_owned(), roles.join(", "))
@@ -221,7 +220,6 @@ fn is_shown_by_default(event: &Event) -> bool {
         | Event::CommandSent { .. }
         | Event::Announced(..)
         | Event::Emitted(..)
-        | Event::EmittedAdded(..)
         | Event::Logged(_)
         | Event::Released(_)
         | Event::Labelled(_)

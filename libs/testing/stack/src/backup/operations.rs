@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_lab::{Wait, random_hex};
-use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestoreRequest};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Timestamp};
 use serde_json::json;
 
 use crate::error::StackError;
@@ -105,7 +104,7 @@ impl Stack {
             }
             if self.backup_metric("archive_gap").await == Some(1.0)
                 && self.backup_metric("problems").await > Some(0.0)
-                && let Some(backup) = Operation::latest(&self.read_group().await?.base, OperationKind::Backup)
+                && let Some(backup) = Operation::latest(&self.read_group().await?, OperationKind::Backup)
                 && backup.phase == OperationPhase::Failed
             {
                 return Err(StackError::OperationFailed(Box::new(backup.clone())));

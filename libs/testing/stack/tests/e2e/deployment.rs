@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::{FailoverRequest, Stack, StackOptions};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, WaitReason};
+use bloodraven_types::{Group, Outcome, Phase, WaitReason};
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 
@@ -124,7 +123,7 @@ async fn claims_and_holds_are_mutually_exclusive() -> TestResult {
     )
     .await?;
     assert_eq!(code, Some(0), "{output}");
-    let claim = stack.read_group().await?.base.status.claim.ok_or("no claim")?;
+    let claim = stack.read_group().await?.status.claim.ok_or("no claim")?;
     assert_eq!((claim.epoch.get(), claim.kind, claim.holder), (1, None, None));
 
     for said_first in ["holding default/orders", "renewed the hold of default/orders"] {
@@ -234,7 +233,7 @@ async fn a_deferred_run_starts_once_it_is_unblocked(stack: &Stack) -> TestResult
             reason == Some(WaitReason::UpdateInFlight)
         })
         .await?;
-    let kind = stack.read_group().await?.base.status.claim.and_then(|claim| claim.kind);
+    let kind = stack.read_group().await?.status.claim.and_then(|claim| claim.kind);
     assert_eq!(kind, Some(ClaimKind::Update));
     // Renew the claim with a short TTL and let it expire.
     let (code, output) = run_as_claimant(stack, &[&claim[..], &["3s"]].concat()).await?;

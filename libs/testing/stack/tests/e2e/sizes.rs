@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_messages::latest::{Message, encode};
+use bloodraven_messages::v1::{Message, encode};
 use bloodraven_stack::{Component, Stack};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::fact::Requested;
@@ -35,7 +35,7 @@ pub(crate) async fn large_inputs_stay_within_the_memory_limit(stack: &Stack) -> 
     }
     fail_over_to(stack, "iad").await?;
 
-    let mut conditions = serde_json::to_value(stack.read_group().await?.base.status.conditions)?;
+    let mut conditions = serde_json::to_value(stack.read_group().await?.status.conditions)?;
     conditions
         .as_array_mut()
         .ok_or("no list")?

@@ -95,7 +95,7 @@ async fn failover_and_failback_with_a_password_rotation() -> TestResult {
             group.status.planned_failover_dry_run.is_some()
         })
         .await?;
-    let answer = group.base.status.planned_failover_dry_run.ok_or("no answer")?;
+    let answer = group.status.planned_failover_dry_run.ok_or("no answer")?;
     // Every controller has responded to the permission check.
     assert!(answer.would_start(), "{answer:#?}");
     fail_over_to(&stack, "pdx").await?;

@@ -5,8 +5,8 @@ use std::time::Instant;
 use bloodraven_lab::Wait;
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, StackOptions};
+use bloodraven_types::Group;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::browser::Browser;

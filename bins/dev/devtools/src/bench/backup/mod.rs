@@ -71,8 +71,10 @@ async fn measure(workspace: &Workspace, megabytes: u32) -> Result<()> {
         .await?;
     // The window ends at a whole second, which must follow that statement.
     case.stack.wait_until_archived().await?;
-    let mut request = RestoreRequest::default();
-    request.time = Some(case.stack.wait_until_archived().await?.to_precise_string());
+    let request = RestoreRequest {
+        time: Some(case.stack.wait_until_archived().await?.to_precise_string()),
+        ..RestoreRequest::default()
+    };
     Box::pin(case.measure_replay(restore)).await?;
     case.measure_lag().await?;
     Box::pin(case.measure_restores(request)).await?;

@@ -21,14 +21,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use bloodraven_kubernetes::{GroupEvent, watch_groups};
-use bloodraven_messages::latest::{SubjectFilter, decode};
+use bloodraven_messages::v1::{SubjectFilter, decode};
 use bloodraven_stack::{Component, Stack, is_followed};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::{Fleet, FleetPart};
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_types::SiteState;
 use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 use futures::StreamExt;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -247,7 +246,7 @@ async fn wait_for_all(
             if condition(&group) {
                 times.push(start.elapsed());
             } else {
-                pending.insert(group.base.key, Some(group.base.status));
+                pending.insert(group.key, Some(group.status));
             }
         }
     }

@@ -124,7 +124,7 @@ impl Objects {
             .await?;
         let groups = groups
             .into_iter()
-            .map(StoredGroup::read_latest)
+            .map(StoredGroup::read)
             .collect::<Result<Vec<_>, _>>()?;
         Ok(groups.iter().filter(|group| group.status.emergency.is_some()).count())
     }

@@ -87,6 +87,9 @@ impl Responder for Sidecar {
                 problems: Vec::new(),
                 certificate_end: None,
                 saved_tail: None,
+                binary_logs: None,
+                unfenced_shutdown: None,
+                needed_key: None,
             }),
         }
     }

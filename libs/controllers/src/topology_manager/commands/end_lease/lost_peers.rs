@@ -6,9 +6,8 @@ use std::time::Duration;
 use bloodraven_failover::emergency;
 use bloodraven_failover::lease::Waiter;
 use bloodraven_ports::{Bus, Channel, Ports, Sidecars};
-use bloodraven_types::SiteName;
-use bloodraven_types::latest::Group;
 use bloodraven_types::lease::Consented;
+use bloodraven_types::{Group, SiteName};
 
 use super::{LeaseRevocation, PROBE_TIMEOUT, candidates};
 use crate::common::probe;

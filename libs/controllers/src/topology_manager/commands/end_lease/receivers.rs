@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bloodraven_ports::{Bus, Channel, Clock, Ports, Sidecars};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use futures::future::join_all;
 
 use super::LeaseRevocation;

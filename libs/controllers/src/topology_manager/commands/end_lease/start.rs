@@ -10,9 +10,8 @@ use bloodraven_failover::{emergency, fitness};
 use bloodraven_ports::{Bus, Clock, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, PrimaryBack};
 use bloodraven_types::enums::EmergencyCause;
-use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    Fact, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, ServerUuid, SiteName, SiteRole, WriteLease,
+    Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, ServerUuid, SiteName, SiteRole, WriteLease,
 };
 
 use super::{LOSS_CONFIRMATION_TIMEOUT, LeaseRevocation, PROBE_TIMEOUT, RevocationStart, lease_unreachable_wait};

@@ -3,7 +3,7 @@
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::host_silence::host_check_time;
 use bloodraven_ports::{Bus, Clock, HostResponse, Ports};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 use super::{Topology, report_transition};
 use crate::topology_manager::observe::host_check::HostTarget;

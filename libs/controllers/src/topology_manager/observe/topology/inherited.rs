@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::topology_manager::observe::findings::SiteFindings;
 

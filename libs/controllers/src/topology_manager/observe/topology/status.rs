@@ -13,8 +13,7 @@ use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EmergencyFailover, Phase, SiteName, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState};
 
 use super::Topology;
 use crate::common::presence::Availability;

@@ -7,10 +7,9 @@ use bloodraven_failover::restore::deferred;
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::RecloneConsent;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EventReason, GroupKey, Reclone, RecloneRequest, SiteName};
+use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest, SiteName};
 
 use super::ending::end_reclone;
 use super::evidence::{await_second_copy, read_inventories};

@@ -11,8 +11,7 @@ use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ReplicationSource, ServerAddress,
 };
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Reclone, SiteName};
+use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
 
 use super::ending::{end_reclone, fail_reclone};

@@ -7,8 +7,7 @@ use bloodraven_failover::view::primary;
 use bloodraven_ports::{Authority, Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{EventReason, Reclone, SiteName};
+use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 
 use super::cloning::restore_fence;
 use super::evidence::read_tables;

@@ -5,9 +5,8 @@ use std::time::Duration;
 use bloodraven_failover::checks::gtids;
 use bloodraven_failover::repair::reclone::{self as rule, Inventories};
 use bloodraven_ports::{Clock, DatabaseSession, Ports};
-use bloodraven_types::SiteName;
 use bloodraven_types::inspection::TableInventory;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteName};
 
 use crate::common::probe;
 use crate::common::step_context::StepContext;

@@ -9,8 +9,7 @@ use bloodraven_failover::repair::reclone::reservation::Reservation;
 use bloodraven_failover::view::primary;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports};
-use bloodraven_types::Reclone;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Reclone};
 
 use super::survey_sites;
 use crate::common::step_context::StepContext;

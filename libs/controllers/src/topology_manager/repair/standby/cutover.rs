@@ -21,9 +21,9 @@ use bloodraven_ports::{
 };
 use bloodraven_types::annotation::{CUTOVER, CUTOVER_DRY_RUN, STANDBY};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::latest::{AddedEventReason, Cutover, CutoverRequest, CutoverState, Group};
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{SiteSpec, Timestamp};
+use bloodraven_types::source::{Cutover, CutoverRequest, CutoverState};
+use bloodraven_types::{EventReason, Group, SiteSpec, Timestamp};
 
 use super::{MAX_WRITE_ATTEMPTS, Standby};
 use crate::common::applier_locks::{self, ApplierChange};
@@ -67,7 +67,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             let result = to_status(id, verdict, now);
             let record = |group: &mut Group| {
                 group
-                    .added_status
+                    .status
                     .source
                     .iter_mut()
                     .for_each(|status| status.cutover_dry_run = Some(result.clone()))
@@ -138,7 +138,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         }
         let record = |group: &mut Group| {
             group
-                .added_status
+                .status
                 .source
                 .iter_mut()
                 .for_each(|status| status.cutover = Some(cutover.clone()))
@@ -148,7 +148,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             tracing::warn!(group = %group.key, detail = cutover.message, "cutover failed");
             self.ctx
                 .store
-                .emit_event(group, AddedEventReason::CutoverFailed, &cutover.message)
+                .emit_event(group, EventReason::CutoverFailed, &cutover.message)
                 .await;
         }
         Ok(())
@@ -340,7 +340,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             if let Some(source) = source {
                 record::record_events(&mut group, source);
             }
-            let status = group.added_status.source.as_deref_mut().ok_or_else(changed)?;
+            let status = group.status.source.as_deref_mut().ok_or_else(changed)?;
             status.cutover = Some(result.clone());
             let changes = [(STANDBY.to_owned(), Some(Mark::CutOver(status.generation).to_string()))].into();
             let written = store.write_status(&group, &group.status).await?;
@@ -411,7 +411,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         tracing::info!(group = %group.key, detail = message, "cutover succeeded");
         self.ctx
             .store
-            .emit_event(group, AddedEventReason::CutoverSucceeded, &message)
+            .emit_event(group, EventReason::CutoverSucceeded, &message)
             .await;
         Ok(())
     }
@@ -421,7 +421,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
 fn check_request(group: &Group, known: &Group, head: &SiteSpec) -> Result<(), Blocked> {
     let is_same = group.uid == known.uid
         && group.annotation(CUTOVER) == known.annotation(CUTOVER)
-        && group.added_spec == known.added_spec
+        && group.spec.source == known.spec.source
         && standby::status(group).is_some()
         && standby::is_head(group, &head.name);
     is_same.then_some(()).ok_or_else(changed)

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
 use bloodraven_stack::{Component, Stack, is_followed};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, PlannedFailover};
+use bloodraven_types::{Group, Outcome, PlannedFailover};
 
 use crate::support::{TestResult, outcome_and_reason, wait_for_run, writable_sites};
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Component, FailoverRequest, Stack, StackOptions};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
 use serde_json::{Value, json};
 
 use crate::api_faults::fixture::{assert_failed_over, wait_until_settled};

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
 use bloodraven_stack::{Component, FailoverRequest, LogLine, Stack, StackOptions};
 use bloodraven_types::annotation::{STALL_SINCE, TERMINAL};
-use bloodraven_types::latest::Group;
 use bloodraven_types::marker::TerminalMarker;
-use bloodraven_types::{Outcome, PlannedFailover, Reason, Warning};
+use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, Warning};
 
 use crate::api_faults::ambiguous;
 use crate::api_faults::fixture::{RunWrite, assert_failed_over, wait_until_settled};
@@ -104,7 +103,6 @@ async fn a_released_run_that_cannot_be_recorded_ends_soon(stack: &Stack) -> Test
     let last = stack
         .read_group()
         .await?
-        .base
         .status
         .last_failover
         .ok_or("no failover on the status")?;

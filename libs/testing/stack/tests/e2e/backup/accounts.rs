@@ -46,9 +46,11 @@ async fn partial_revokes_are_merged() -> TestResult {
     let earlier = "CREATE USER analyst; GRANT SELECT, UPDATE, CREATE TEMPORARY TABLES ON *.* TO analyst; \
          REVOKE /*!80030 IF EXISTS */ SELECT, UPDATE ON hr.* FROM analyst; REVOKE CREATE TEMPORARY TABLES ON lifted.* FROM analyst";
     as_root(&stack, IAD, &[earlier]).await?;
-    let mut request = RestoreRequest::default();
-    request.before_gtid = Some(commit(&stack, IAD, "REVOKE UPDATE ON mistake.* FROM analyst").await?);
-    request.restore_accounts = Some(true);
+    let request = RestoreRequest {
+        before_gtid: Some(commit(&stack, IAD, "REVOKE UPDATE ON mistake.* FROM analyst").await?),
+        restore_accounts: Some(true),
+        ..RestoreRequest::default()
+    };
     let later = "REVOKE SELECT ON *.* FROM analyst; GRANT INSERT ON *.* TO analyst; REVOKE INSERT ON mysql.* FROM analyst; \
          GRANT CREATE TEMPORARY TABLES ON lifted.* TO analyst";
     as_root(&stack, IAD, &[later]).await?;
@@ -96,8 +98,10 @@ async fn an_empty_primary_does_not_supply_the_accounts() -> TestResult {
     let id = stack.request_operation(OperationKind::Backup).await?;
     stack.wait_for_success(&id).await?;
     change_replicas("UNINSTALL").await?;
-    let mut request = RestoreRequest::default();
-    request.before_gtid = Some(commit(&stack, IAD, "CREATE USER joiner").await?);
+    let request = RestoreRequest {
+        before_gtid: Some(commit(&stack, IAD, "CREATE USER joiner").await?),
+        ..RestoreRequest::default()
+    };
     catch_up(&stack, PDX, IAD).await?;
     stack.wait_until_archived().await?;
     stack.replace_volume(IAD).await?;

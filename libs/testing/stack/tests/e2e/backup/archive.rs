@@ -31,8 +31,10 @@ async fn a_replay_stops_exactly_at_its_target() -> TestResult {
     let later = Contents::of(&stack, PDX).await?;
     let mistake = commit(&stack, PDX, "DROP TABLE app.orders").await?;
 
-    let mut request = RestoreRequest::default();
-    request.before_gtid = Some(mistake.clone());
+    let request = RestoreRequest {
+        before_gtid: Some(mistake.clone()),
+        ..RestoreRequest::default()
+    };
     let id = stack.request_restore(OperationKind::DryRun, request).await?;
     let plan = stack.wait_for_success(&id).await?.plan.ok_or("no plan")?;
     assert_eq!(plan.discarded_gtid, mistake);

@@ -1,10 +1,9 @@
 //! Restores that replace a group's data.
 
 use bloodraven_stack::{Component, PasswordFile, Stack, Storage};
-use bloodraven_types::annotation;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestoreRequest};
 use bloodraven_types::enums::{EmergencyPhase, RecoveryState};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, annotation};
 use mysql_async::prelude::Queryable as _;
 
 use super::checks::PADDING;
@@ -26,8 +25,10 @@ pub(super) async fn select(stack: &Stack, site: &str, expression: &str) -> TestR
 pub(super) async fn make_mistake(stack: &Stack, site: &str, statement: &str) -> TestResult<RestoreRequest> {
     let before = select(stack, site, "@@gtid_executed").await?;
     as_root(stack, site, &[statement]).await?;
-    let mut request = RestoreRequest::default();
-    request.before_gtid = Some(select(stack, site, &format!("GTID_SUBTRACT(@@gtid_executed, '{before}')")).await?);
+    let request = RestoreRequest {
+        before_gtid: Some(select(stack, site, &format!("GTID_SUBTRACT(@@gtid_executed, '{before}')")).await?),
+        ..RestoreRequest::default()
+    };
     Ok(request)
 }
 
@@ -81,7 +82,7 @@ pub(super) async fn assert_restored(stack: &Stack, sites: &[&str], rows: u64) ->
     for event in events(stack, "NoPrimaryDetected").await? {
         assert!(!event.message.contains("changed since"), "{}", event.message);
     }
-    assert_eq!(group.base.status.emergency.and_then(|run| run.lost_gtid), None);
+    assert_eq!(group.status.emergency.and_then(|run| run.lost_gtid), None);
     let primary = stack.active_site().await?;
     assert_eq!(writable_sites(stack).await?, [primary.as_str()]);
     wait_for_commit(stack, &primary).await
@@ -169,8 +170,10 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
     .await?;
     fail_over_to(&stack, if primary == IAD { PDX } else { IAD }).await?;
 
-    let mut undo = RestoreRequest::default();
-    undo.timeline = Some(1);
+    let undo = RestoreRequest {
+        timeline: Some(1),
+        ..RestoreRequest::default()
+    };
     restore(&stack, undo).await?;
     assert_restored(&stack, &ALL_SITES, 2).await?;
     stack.wait_until_archived().await?;
@@ -250,7 +253,7 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
     assert_restored(&stack, &ALL_SITES, 6).await?;
     stack.wait_until_settled().await?;
     // A slow re-assert overlaps with an emergency failover, which ends as not needed.
-    let earlier = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
+    let earlier = stack.read_group().await?.status.emergency.map(|run| run.run_id);
     stack.lab().kill(&mysqld(IAD)).await?;
     assert_eq!(
         stack.wait_for_emergency(earlier, SCENARIO_TIMEOUT).await?.lost_gtid,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_lab::ProcessName;
 use bloodraven_stack::{Component, Stack, Storage};
+use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::latest::Group;
 
 use super::checks::{Contents, PADDING, assert_refused, assert_restores, commit, start};
 use crate::fleet::fixture::{

@@ -75,8 +75,10 @@ async fn other_engines_are_backed_up_under_load() -> TestResult {
     as_root(&stack, IAD, &["ALTER TABLE app.quick ENGINE = InnoDB"]).await?;
     stack.wait_until_archived().await?;
     assert_refused(&stack, &[], "skipped changes to app.quick,").await?;
-    let mut request = RestoreRequest::default();
-    request.accept_damaged = vec!["app.quick".to_owned()];
+    let request = RestoreRequest {
+        accept_damaged: vec!["app.quick".to_owned()],
+        ..RestoreRequest::default()
+    };
     restore(&stack, request).await?;
     assert_eq!(select(&stack, PDX, sums).await?, before);
     wait_for_commit(&stack, IAD).await?;

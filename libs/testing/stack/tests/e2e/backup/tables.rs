@@ -173,7 +173,7 @@ async fn a_load_continues_after_failovers() -> TestResult {
         let query =
             format!("loaded FROM restored_stats._bloodraven_restore WHERE part = '{part}' AND loaded > {known}");
         eventually(&query, SCENARIO_TIMEOUT * 3, async || {
-            let load = Operation::latest(&stack.read_group().await?.base, OperationKind::TableRestore).cloned();
+            let load = Operation::latest(&stack.read_group().await?, OperationKind::TableRestore).cloned();
             assert!(load.as_ref().is_none_or(Operation::is_running), "{load:#?}");
             Ok(Some(select(&stack, site, &query).await?.parse::<u64>()?))
         })

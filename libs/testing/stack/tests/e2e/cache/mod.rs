@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::{SessionWriter, Stack, StackOptions};
-use bloodraven_types::PlannedFailover;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, PlannedFailover};
 use serde_json::json;
 
 use crate::support::{TestResult, eventually, wait_for_run};

@@ -2,8 +2,8 @@
 
 use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_stack::{Component, Stack, metric};
+use bloodraven_types::Group;
 use bloodraven_types::group::CACHE_READY_CONDITION;
-use bloodraven_types::latest::Group;
 use serde_json::json;
 
 use super::{WAIT_TIMEOUT, up, wait_for_session_writes, wait_until_ready_at, write_replicated_sessions};

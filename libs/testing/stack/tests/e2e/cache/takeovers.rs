@@ -6,9 +6,8 @@ use bloodraven_stack::lab::{CacheImplementation, ProcessName, ProcessState};
 use bloodraven_stack::{Component, Stack};
 use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
-use bloodraven_types::latest::Group;
 use bloodraven_types::record::{Sessions, TakeoverMethod};
-use bloodraven_types::{Outcome, Phase, Reason, StepState};
+use bloodraven_types::{Group, Outcome, Phase, Reason, StepState};
 
 use super::{
     RUN_TIMEOUT, WAIT_TIMEOUT, fail_over_to, role, up, wait_for_service_target, wait_for_session_writes,
@@ -37,10 +36,7 @@ async fn valkey_keeps_every_session() -> TestResult {
 
 /// The master leaves a vacated site for its restart and returns afterwards, with every session and without a MySQL failover.
 async fn the_master_moves_without_the_database(stack: &Stack) -> TestResult {
-    let (before, sessions) = (
-        stack.read_group().await?.base.status.last_failover,
-        stack.start_sessions()?,
-    );
+    let (before, sessions) = (stack.read_group().await?.status.last_failover, stack.start_sessions()?);
     let vacate_until = async |year: u16| {
         let request = format!("{VACATE_CACHE}=iad:until={year}-01-01T00:00:00Z");
         stack
@@ -124,7 +120,7 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
     eventually("the end of the former master", WAIT_TIMEOUT, ended).await?;
     stack.lab().start(&old).await?;
     let group = wait_until_ready_at(&stack, "pdx").await?;
-    assert_eq!(group.base.status.dragonfly.ok_or("no cache status")?.message, "");
+    assert_eq!(group.status.dragonfly.ok_or("no cache status")?.message, "");
     let report = sessions.stop(&stack, "iad").await?;
     println!("{report:?}");
     assert!(report.acknowledged > 50 && report.lost() == 0, "{report:?}");

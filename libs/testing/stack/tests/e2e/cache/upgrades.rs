@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bloodraven_stack::lab::{CacheImplementation, ProcessName, ProcessState};
 use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::latest::{Group, SnapshotState};
+use bloodraven_types::Group;
+use bloodraven_types::cache_snapshot::SnapshotState;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
@@ -210,7 +211,7 @@ async fn waits_for_a_hold(stack: &Stack) -> TestResult {
     assert_eq!(code, Some(0), "{output}");
     let release = async {
         wait_for_event(stack, "DragonflyUpgradeDeferred", "deploy").await?;
-        assert_eq!(stack.read_group().await?.added_status.cache_snapshot, None);
+        assert_eq!(stack.read_group().await?.status.cache_snapshot, None);
         plugin(stack, &[&["unhold"], &hold[..]].concat()).await
     };
     let (rollout, released) = tokio::join!(roll_out(stack, "second", NewPod::Starts), release);
@@ -258,7 +259,7 @@ async fn an_abandoned_snapshot_upgrade_loses_no_session() -> TestResult {
     // No kubelet runs, so the rollout waits for the master with the claim.
     let kill_primary = async {
         let is_saved = |group: &Group| {
-            let snapshot = group.added_status.cache_snapshot.as_ref();
+            let snapshot = group.status.cache_snapshot.as_ref();
             snapshot.is_some_and(|snapshot| snapshot.state == SnapshotState::Saved)
         };
         stack.wait_until("the snapshot", WAIT_TIMEOUT, is_saved).await?;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{Part, SilentProgress, Wait, WallClock, install};
 use bloodraven_stack::{CONTROLLERS, Component, FIRST_SIDECAR, SiteLink, Stack, StackOptions};
+use bloodraven_types::Group;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::latest::Group;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::ListParams;

@@ -43,7 +43,7 @@ impl Fixture {
         let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
         stack.wait_until_settled().await?;
         stack.wait_for_writes(&ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
-        let before = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
+        let before = stack.read_group().await?.status.emergency.map(|run| run.run_id);
         Ok(Self { stack, ledger, before })
     }
 
@@ -133,7 +133,7 @@ pub(crate) async fn sites_with_same_history<'a>(
             same.push(*site);
             continue;
         }
-        let blocked = |group: &bloodraven_types::latest::Group| {
+        let blocked = |group: &bloodraven_types::Group| {
             let known = group.status.sites.iter().find(|known| known.name == *site);
             known.is_some_and(|known| known.source_convergence_state == Some(ConvergenceState::Blocked))
         };

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::SiteState;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, EmergencyCause};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 
 use mysql_async::prelude::Queryable as _;
 

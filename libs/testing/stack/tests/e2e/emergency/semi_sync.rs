@@ -8,8 +8,7 @@ use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{SiteLink, Stack, StackOptions};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, DivergentTail};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, SiteState};
+use bloodraven_types::{Group, Outcome, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::emergency::fixture::{

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::latest::Group;
 
 use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer, is_writable,

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessState;
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::SiteState;
 use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bloodraven_stack::Stack;
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
-use bloodraven_types::Outcome;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Outcome};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;

@@ -12,7 +12,7 @@ const NO_FILTER: &str = "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE =
 
 pub(super) async fn reclone(stack: &Stack, site: &str) -> TestResult {
     run(stack, &format!("reclone orders {site} --cold")).await?;
-    let is_done = |group: &bloodraven_types::latest::Group| {
+    let is_done = |group: &bloodraven_types::Group| {
         group
             .status
             .reclone

@@ -42,7 +42,7 @@ async fn terminate(stack: &Stack, site: &str) -> TestResult {
 
 /// Requires that `termination` moves the primary to `target` without an emergency failover and loses no write.
 async fn assert_handover(stack: &Stack, target: &str, termination: impl Future<Output = TestResult>) -> TestResult {
-    let last_emergency = async || TestResult::Ok(stack.read_group().await?.base.status.emergency.map(|run| run.run_id));
+    let last_emergency = async || TestResult::Ok(stack.read_group().await?.status.emergency.map(|run| run.run_id));
     let before = last_emergency().await?;
     let ledger = stack.start_ledger().await?;
     wait_for_write(&ledger).await?;
@@ -141,7 +141,7 @@ async fn a_stopping_candidate_does_not_take_over() -> TestResult {
     for site in [PDX, IAD] {
         std::fs::write(stack.lab().site(site)?.socket.with_file_name("prestop"), "")?;
     }
-    let waits_for_target = |group: &bloodraven_types::latest::Group| {
+    let waits_for_target = |group: &bloodraven_types::Group| {
         let detail = group.run().and_then(|run| run.admission.wait_detail.as_ref());
         detail.is_some_and(|detail| detail.contains("about to be stopped"))
     };

@@ -1,8 +1,8 @@
 //! Sites that have lost the key of their encrypted tables.
 
 use bloodraven_stack::Stack;
+use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::latest::Group;
 
 use crate::fleet::fixture::*;
 use crate::one_history::settings::create_administrator;

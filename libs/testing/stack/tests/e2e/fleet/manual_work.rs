@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_stack::Component;
-use bloodraven_types::SiteState;
 use bloodraven_types::enums::EmergencyPhase;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 use serde_json::json;
 
 use crate::fleet::fixture::*;
@@ -81,7 +80,7 @@ async fn a_paused_site_is_left_alone() -> TestResult {
         "no site would acknowledge"
     );
     wait_for_site(&stack, PDX, "not serving reads", |status| !status.serves_reads).await?;
-    let is_excluded = |group: &bloodraven_types::latest::Group| {
+    let is_excluded = |group: &bloodraven_types::Group| {
         group
             .status
             .semi_sync
@@ -173,10 +172,7 @@ async fn a_target_made_writable_by_hand_is_detached() -> TestResult {
     .await?;
     stack.start(Component::Promoter).await?;
     let group = wait_for_phase(EmergencyPhase::Ended).await?;
-    assert_eq!(
-        group.base.status.last_failover.map(|last| last.target),
-        Some(PDX.into())
-    );
+    assert_eq!(group.status.last_failover.map(|last| last.target), Some(PDX.into()));
     assert!(replica_source(&stack, PDX).await?.is_none());
     Ok(())
 }

@@ -2,8 +2,8 @@
 
 use bloodraven_stack::Stack;
 use bloodraven_stack::lab::{SiteOptions, SiteRole};
+use bloodraven_types::Group;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
 use serde_json::json;
 
 use crate::fleet::fixture::*;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, metric};
+use bloodraven_types::Group;
 use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION};
-use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;

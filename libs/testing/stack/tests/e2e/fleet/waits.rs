@@ -1,9 +1,8 @@
 //! A waiting emergency failover names the obstacle, removes it if that loses nothing, or suggests a command that works.
 
 use bloodraven_stack::{Component, HoldPoint, SiteLink};
-use bloodraven_types::SiteState;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;

@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 
 use bloodraven_bus::read_run;
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_messages::latest::{Message, Payload};
+use bloodraven_messages::v1::{Message, Payload};
 use bloodraven_stack::lab::{ProcessName, Wait};
 use bloodraven_stack::{Component, Gate, Stack};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, PlannedFailover, RunId};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable;
 
 use crate::support::eventually;

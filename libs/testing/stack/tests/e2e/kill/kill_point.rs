@@ -3,12 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use bloodraven_messages::latest::{Payload, SubjectFilter, decode};
+use bloodraven_messages::v1::{Payload, SubjectFilter, decode};
 use bloodraven_stack::lab::Wait;
 use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, Stack};
 use bloodraven_types::annotation::LAST_FAILOVER_TARGET;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase};
+use bloodraven_types::{Group, Outcome, Phase};
 use futures::StreamExt;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_stack::{Component, Stack};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 
 use crate::cache::{address, up, wait_until_ready_at};
 use crate::support::{TestResult, events, eventually};

@@ -1,8 +1,8 @@
 //! A site that has left the group's history is not promoted when the next primary is lost.
 
 use bloodraven_stack::Stack;
+use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyWaitReason::IncomparableCandidates;
-use bloodraven_types::latest::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::{
@@ -52,7 +52,6 @@ async fn a_diverged_site_is_not_promoted() -> TestResult {
     let run = stack
         .read_group()
         .await?
-        .base
         .status
         .emergency
         .ok_or("no emergency failover")?;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Component, HoldPoint, Stack};
-use bloodraven_types::Reclone;
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Reclone};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
@@ -18,7 +17,7 @@ const CREATE_MYISAM: [&str; 2] = [
 
 /// Requests a reclone, and returns its record when it has ended.
 async fn reclone(stack: &Stack, site: &str) -> TestResult<Reclone> {
-    let before = stack.read_group().await?.base.status.reclone;
+    let before = stack.read_group().await?.status.reclone;
     run(stack, &format!("reclone orders {site} --cold")).await?;
     let has_ended = |group: &Group| {
         let latest = &group.status.reclone;
@@ -27,7 +26,7 @@ async fn reclone(stack: &Stack, site: &str) -> TestResult<Reclone> {
     let group = stack
         .wait_until("the end of the reclone", CLONE_TIMEOUT, has_ended)
         .await?;
-    Ok(*group.base.status.reclone.ok_or("no reclone")?)
+    Ok(*group.status.reclone.ok_or("no reclone")?)
 }
 
 async fn assert_cloned_from(stack: &Stack, site: &str, donor: &str) -> TestResult {
@@ -41,7 +40,7 @@ async fn assert_cloned_from(stack: &Stack, site: &str, donor: &str) -> TestResul
 }
 
 async fn assert_rejected(stack: &Stack, site: &str, evidence: &str) -> TestResult {
-    let before = stack.read_group().await?.base.status.reclone;
+    let before = stack.read_group().await?.status.reclone;
     run(stack, &format!("reclone orders {site} --cold")).await?;
     let event = wait_for_event(stack, "RecloneRejected", evidence).await;
     assert_eq!(stack.read_group().await?.status.reclone, before);

@@ -188,7 +188,7 @@ async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
     stack.wait_until_settled().await?;
 
     patch_group(&stack, "/spec/durability", "SemiSync").await?;
-    let is_in_force = |group: &bloodraven_types::latest::Group| {
+    let is_in_force = |group: &bloodraven_types::Group| {
         group
             .status
             .semi_sync

@@ -111,7 +111,7 @@ async fn run_and_verify(
         Ok(active) => (active, None),
         Err(error) => {
             println!("{name}: {error}");
-            let status = stack.read_group().await?.base.status;
+            let status = stack.read_group().await?.status;
             let site = status.last_failover.map(|last| last.target).or(status.active_site);
             let site = site.map_or_else(|| FIRST.to_owned(), |site| site.to_string());
             (site, Some(error.to_string()))
@@ -141,7 +141,7 @@ impl Fixture {
         stack.wait_for_writes(&ledger, STEADY_WRITES, SCENARIO_TIMEOUT).await?;
         Ok(Self {
             began: ledger.running.now(),
-            before: stack.read_group().await?.base.status.emergency.map(|run| run.run_id),
+            before: stack.read_group().await?.status.emergency.map(|run| run.run_id),
             stack,
             ledger,
         })

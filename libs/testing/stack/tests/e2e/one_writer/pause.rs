@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_types::Group;
 use bloodraven_types::enums::ConvergenceState;
-use bloodraven_types::latest::Group;
 
 use crate::one_writer::fixture::{
     FIRST, MAX_WRITE_GAP, SCENARIO_TIMEOUT, SECOND, TestResult, as_root, lossless_within, mysqld, run_scenario,
@@ -34,7 +34,7 @@ async fn a_pause_within_the_lease_causes_no_fence() -> TestResult {
             fixture.wait_for_writes().await?;
         }
         fixture.stack.wait_until_settled().await?;
-        let status = fixture.stack.read_group().await?.base.status;
+        let status = fixture.stack.read_group().await?.status;
         if status.last_failover.is_some() || status.reassert.is_some() {
             return Err(format!("{:?} {:?}", status.emergency, status.reassert).into());
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Component, Guarantees};
+use bloodraven_types::Group;
 use bloodraven_types::annotation::LAST_FAILOVER_TARGET;
-use bloodraven_types::latest::Group;
 
 use crate::one_writer::fixture::{
     FIRST, SCENARIO_TIMEOUT, SECOND, TestResult, emergency_guarantees, mysqld, options, run_scenario,

@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::EmergencyFailover;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, Group};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 

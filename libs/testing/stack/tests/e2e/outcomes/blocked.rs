@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_messages::latest::Payload;
+use bloodraven_messages::v1::Payload;
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{FailoverRequest, Stack, StackOptions};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Fact, Outcome, Timestamp, WaitReason};
+use bloodraven_types::{Fact, Group, Outcome, Timestamp, WaitReason};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use serde_json::json;

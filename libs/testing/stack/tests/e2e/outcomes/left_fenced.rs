@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, PlannedFailover, Reason, SiteState};
+use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, SiteState};
 
 use crate::support::{
     TestResult, WAIT_TIMEOUT, mysqld, outcome_and_reason, remove_delay, request_with_delayed_target, run_failover,

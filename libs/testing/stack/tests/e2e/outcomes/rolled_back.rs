@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::lab::ProcessState;
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::enums::ConvergenceReason;
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
 
 use crate::support::{
     TestResult, WritableWatch, as_root, mysqld, outcome_and_reason, remove_delay, request_with_delayed_target,
@@ -137,7 +136,7 @@ async fn assert_rolled_back(stack: &Stack, run: &PlannedFailover, reason: Reason
     );
     wait_for_event(stack, "PlannedFailoverRollbackStarted", reason.as_str()).await?;
     wait_for_event(stack, "PlannedFailoverFailed", &format!("RolledBack ({reason})")).await?;
-    let last = stack.read_group().await?.base.status.last_failover;
+    let last = stack.read_group().await?.status.last_failover;
     assert!(last.is_none(), "a run that was rolled back is no failover: {last:?}");
     Ok(())
 }

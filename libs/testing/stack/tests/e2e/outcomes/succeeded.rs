@@ -5,8 +5,7 @@ use std::time::Duration;
 use bloodraven_stack::lab::Writer;
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, StepState, Warning};
+use bloodraven_types::{Group, Outcome, StepState, Warning};
 use mysql_async::OptsBuilder;
 use serde_json::{Value, json};
 

@@ -4,8 +4,7 @@ mod haproxy;
 
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::latest::Group;
-use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, WaitReason};
+use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, WaitReason};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::json;

@@ -40,7 +40,7 @@ async fn a_server_that_cannot_be_cloned_replicates() -> TestResult {
     as_root(&stack, IAD, &["CREATE TABLE app.legacy (n INT) ENGINE = MyISAM"]).await?;
     stack.replace_volume(ORD).await?;
     wait_for_event(&stack, "RecloneFailed", "app.legacy (MyISAM)").await?;
-    let reclone = assert_rejoined(&stack).await?.base.status.reclone.ok_or("no reclone")?;
+    let reclone = assert_rejoined(&stack).await?.status.reclone.ok_or("no reclone")?;
     assert_eq!(
         (reclone.phase, reclone.automatic_retries),
         (ReclonePhase::Failed, Some(0))

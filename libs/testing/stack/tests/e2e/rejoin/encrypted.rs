@@ -8,7 +8,7 @@ use crate::support::{executed_gtids, plugin, wait_for_event};
 async fn wait_for_key(stack: &Stack, site: &str, number: u32) -> TestResult {
     let has_key = |group: &Group| {
         group
-            .added_status
+            .status
             .encryption
             .get(site)
             .is_some_and(|needed| needed.key.0 == number && !needed.incomplete)
@@ -78,13 +78,7 @@ async fn an_encrypted_site_is_rewound_and_rotated() -> TestResult {
     )?;
     std::fs::write(&init_file, "DROP USER nobody;")?;
     replace_pod(&stack, IAD).await?;
-    let is_incomplete = |group: &Group| {
-        group
-            .added_status
-            .encryption
-            .get(IAD)
-            .is_some_and(|needed| needed.incomplete)
-    };
+    let is_incomplete = |group: &Group| group.status.encryption.get(IAD).is_some_and(|needed| needed.incomplete);
     stack
         .wait_until("an incomplete rotation", REJOIN_TIMEOUT, is_incomplete)
         .await?;

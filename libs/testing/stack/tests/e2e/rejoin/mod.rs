@@ -14,7 +14,7 @@ mod shutdown;
 use std::time::Duration;
 
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
@@ -81,7 +81,7 @@ async fn fail_during(
     fail: impl AsyncFnOnce(&str) -> TestResult,
 ) -> TestResult<String> {
     let primary = stack.wait_until_settled().await?;
-    let before = stack.read_group().await?.base.status.emergency.map(|run| run.run_id);
+    let before = stack.read_group().await?.status.emergency.map(|run| run.run_id);
     let (mut writer, mut root) = (stack.lab().mysql(&primary).await?, stack.lab().mysql(&primary).await?);
     let _cut = stack.network()?.cut_replicas_of(&primary);
     let write = tokio::spawn(async move { writer.query_drop(statements).await });
@@ -146,7 +146,7 @@ async fn print_saved_tail(stack: &Stack, site: &str) -> TestResult<String> {
         let group = stack.read_group().await?;
         let saved = status(&group, site)
             .and_then(|site| site.saved_tail.clone())
-            .zip(group.base.status.emergency);
+            .zip(group.status.emergency);
         Ok(saved.and_then(|(saved, run)| (saved.run_id == run.run_id).then_some(saved.path)))
     });
     run_as_checker(stack, &format!("errant orders {site} --file={}", path.await?)).await

@@ -9,7 +9,7 @@ use crate::support::{patch_spec, writable_sites};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retired_site_leaves_for_good() -> TestResult {
     let stack = start_group(options("retire")).await?;
-    let mut sites = stack.read_group().await?.base.spec.sites;
+    let mut sites = stack.read_group().await?.spec.sites;
     for (site, cause) in [(IAD, "is the primary"), (PDX, "PrimaryCandidate")] {
         let (code, output) = plugin(&stack, &["retire", "orders", site]).await?;
         assert!(code == Some(1) && output.contains(cause), "{output}");

@@ -33,7 +33,6 @@ async fn a_group_survives_crashes_in_a_row() -> TestResult {
         before = Some(stack.wait_for_emergency(before, SCENARIO_TIMEOUT).await?.run_id);
         let reclone = wait_until_redundant(&stack)
             .await?
-            .base
             .status
             .reclone
             .map(|reclone| reclone.start_time);
@@ -105,7 +104,7 @@ pub(super) async fn assert_saved_and_recloned(
 ) -> TestResult {
     let site = crash_during(stack, statements, meanwhile).await?;
     stack.start_server(&site).await?;
-    let reclone = assert_rejoined(stack).await?.base.status.reclone;
+    let reclone = assert_rejoined(stack).await?.status.reclone;
     assert!(
         reclone.is_some_and(|reclone| reclone.site.as_str() == site),
         "{statements}"

@@ -1,7 +1,7 @@
 //! The move of the primary between two groups on two API servers.
 
 use bloodraven_stack::{Component, Pair, RunningLedger, Stack, StackOptions};
-use bloodraven_types::latest::SourceState;
+use bloodraven_types::source::SourceState;
 
 use super::{STEP_TIMEOUT, cut_over};
 use crate::support::*;
@@ -39,7 +39,7 @@ async fn the_primary_moves_there_and_back_and_a_cluster_is_lost() -> TestResult 
     let primary = &first.lab().site("pdx")?.server_uuid;
     second
         .wait_until("the new source", STEP_TIMEOUT, |group| {
-            let source = group.added_status.source.as_deref();
+            let source = group.status.source.as_deref();
             source.is_some_and(|source| {
                 source.state == SourceState::Following
                     && source.server_uuid.is_some_and(|seen| seen.to_string() == *primary)

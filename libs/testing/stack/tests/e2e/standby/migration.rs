@@ -1,7 +1,7 @@
 //! The move from a plain server into a group.
 
 use bloodraven_stack::{OutsideServer, StackOptions};
-use bloodraven_types::latest::SourceState;
+use bloodraven_types::source::SourceState;
 use bloodraven_types::{Group, Outcome};
 
 use super::{ORDERS, STEP_TIMEOUT, check_follows, cut_over};
@@ -64,7 +64,7 @@ async fn a_plain_server_moves_into_a_group() -> TestResult {
     stack.wait_for_source(SourceState::CutOver).await?;
     wait_for_write(&ledger).await?;
     assert_eq!(stack.wait_until_settled().await?, "iad");
-    let group: Group = stack.read_group().await?.base;
+    let group: Group = stack.read_group().await?;
     let (start, last) = (source.lab.sites()[0].server_uuid.as_str(), group.status.lineage.last());
     assert!(
         last.is_some_and(|entry| entry.gtid_executed.contains(start)),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::connect;
 use bloodraven_stack::{OutsideServer, Stack, StackOptions};
-use bloodraven_types::latest::SourceState;
+use bloodraven_types::source::SourceState;
 use mysql_async::prelude::Queryable as _;
 
 use crate::support::{TestResult, eventually, plugin, writable_sites};

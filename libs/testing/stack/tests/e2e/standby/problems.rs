@@ -2,8 +2,9 @@
 
 use bloodraven_stack::lab::{Account, MysqlAccount, Series, connect};
 use bloodraven_stack::{Component, OutsideServer, Stack, StackOptions};
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::source::SourceState;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
@@ -57,7 +58,7 @@ async fn change_password(source: &OutsideServer, stack: &Stack) -> TestResult {
 }
 
 async fn remove_source(source: &OutsideServer, stack: &Stack) -> TestResult {
-    let spec = stack.read_group().await?.added_spec.source;
+    let spec = stack.read_group().await?.spec.source;
     patch_spec(stack, &json!({ "source": null })).await?;
     stack.wait_for_source(SourceState::SourceRemoved).await?;
     stack.restart(Component::TopologyManager).await?;
@@ -148,7 +149,7 @@ async fn apply_without_source(source: &OutsideServer, stack: &Stack) -> TestResu
     };
     stack.wait_until("a failover that waits", STEP_TIMEOUT, is_held).await?;
     assert_eq!(writable_sites(stack).await?, [""; 0]);
-    patch_spec(stack, &json!({ "source": group.added_spec.source })).await?;
+    patch_spec(stack, &json!({ "source": group.spec.source })).await?;
     check_follows(source, stack, &SITES).await
 }
 

@@ -3,7 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bloodraven_stack::{Component, OutsideServer, Stack, StackOptions};
-use bloodraven_types::latest::{Group, SourceState};
+use bloodraven_types::Group;
+use bloodraven_types::source::SourceState;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
@@ -100,8 +101,7 @@ impl Failover {
         self.lose_transactions().await?;
         self.successor.lab.kill(&self.successor.process()).await?;
         self.stack.start(Component::TopologyManager).await?;
-        let is_reported =
-            |group: &Group| (group.added_status.source.as_ref()).is_some_and(|it| it.withheld_gtid.is_some());
+        let is_reported = |group: &Group| (group.status.source.as_ref()).is_some_and(|it| it.withheld_gtid.is_some());
         self.stack.wait_until("withheldGtid", STEP_TIMEOUT, is_reported).await?;
         self.check_not_merged().await
     }
@@ -205,11 +205,7 @@ async fn a_forced_cutover_keeps_what_was_compared() -> TestResult {
     failover.promote().await?;
     failover.move_address().await?;
     let is_compared = |group: &Group| {
-        let compared = group
-            .added_status
-            .source
-            .as_ref()
-            .and_then(|source| source.compared.as_ref());
+        let compared = group.status.source.as_ref().and_then(|source| source.compared.as_ref());
         compared.is_some_and(|compared| compared.server_uuid.to_string() == successor.lab.sites()[0].server_uuid)
     };
     stack.wait_until("the comparison", STEP_TIMEOUT, is_compared).await?;

@@ -4,7 +4,7 @@ use bloodraven_stack::lab::Series;
 use bloodraven_stack::{OutsideServer, Pair, Stack, StackOptions, Storage};
 use bloodraven_types::Outcome;
 use bloodraven_types::backup::OperationKind;
-use bloodraven_types::latest::SourceState;
+use bloodraven_types::source::SourceState;
 use mysql_async::prelude::Queryable as _;
 
 use super::{INSERT, ORDERS, STEP_TIMEOUT, check_follows, count_orders, cut_over, write_as_application};

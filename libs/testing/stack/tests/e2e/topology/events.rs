@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::{HttpFault, HttpRule};
 use bloodraven_stack::{Component, Stack, StackOptions};
-use bloodraven_types::latest::Group;
+use bloodraven_types::Group;
 use mysql_async::prelude::Queryable;
 use serde_json::json;
 

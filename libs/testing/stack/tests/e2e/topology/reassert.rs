@@ -99,7 +99,7 @@ async fn trigger_self_fence(stack: &Stack) -> TestResult {
 }
 
 async fn wait_for_reassert(stack: &Stack) -> TestResult {
-    let applied = |group: &bloodraven_types::latest::Group| {
+    let applied = |group: &bloodraven_types::Group| {
         let reassert = group.status.reassert.as_deref();
         reassert.is_some_and(|done| done.state == StepState::Applied && done.site.as_str() == "iad")
     };

@@ -4,11 +4,10 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::{Component, HoldPoint, Stack, StackOptions};
-use bloodraven_types::Reclone;
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome, ReclonePhase, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::latest::Group;
+use bloodraven_types::{Group, Reclone};
 use mysql_async::prelude::Queryable;
 
 use crate::support::{

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// How the servers' binary logs are kept from filling their volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BinaryLogsSpec {
     /// Whether each sidecar purges its server's oldest binary logs when the volume is filling up. Logs that a site or the
     /// archive needs go last. The `mysql-group` chart enables this.
@@ -17,7 +16,6 @@ pub struct BinaryLogsSpec {
 /// The state of one server's binary logs. The messages contain no sizes, so that the status does not change with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BinaryLogReport {
     /// Why the volume is filling up although the sidecar purges logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]

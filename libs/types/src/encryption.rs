@@ -27,7 +27,6 @@ impl fmt::Display for KeyNumber {
 /// The key without which a site's volume cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct NeededKey {
     /// The number of its entry in the Secret: 2 for `key-2`.
     pub key: KeyNumber,

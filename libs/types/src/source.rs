@@ -15,7 +15,6 @@ pub const FOLLOWING_CONDITION: &str = "Following";
 /// A MySQL server outside the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SourceSpec {
     /// The source's name or address, as the servers and the controllers reach it. It must always lead to the source's primary.
     #[schemars(length(min = 1, max = 253))]
@@ -70,7 +69,6 @@ impl SourceSpec {
 /// TLS settings for the connections to a source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SourceTls {
     /// The required level of encryption and verification.
     #[serde(default = "default_tls_mode")]
@@ -95,7 +93,6 @@ impl Default for SourceTls {
 
 vocabulary!(
     /// The relation between a standby and its source (`status.source.state`, and the reason of the condition `Following`).
-    #[non_exhaustive]
     SourceState {
         /// The head replicates from the source.
         Following,
@@ -131,7 +128,6 @@ vocabulary!(
 /// The state of a standby group, or of one that was a standby.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SourceStatus {
     /// The generation of `spec.source` that this describes.
     pub generation: u32,
@@ -219,7 +215,6 @@ impl SourceStatus {
 /// A server whose transactions continue the history of a standby.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ComparedSource {
     /// Its `server_uuid`.
     #[serde(rename = "serverUUID")]
@@ -245,7 +240,6 @@ impl ComparedSource {
 /// The end of a group's own writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct WritesStopped {
     /// The last holder of the write lease. Absent if the group never had a primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -264,7 +258,6 @@ pub struct WritesStopped {
 /// The value of the annotations that request a cutover or its dry run, as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct CutoverRequest {
     /// Distinguishes this request from the previous one.
     pub id: String,
@@ -306,7 +299,6 @@ impl fmt::Display for CutoverRequest {
 
 vocabulary!(
     /// The states of a cutover.
-    #[non_exhaustive]
     CutoverState {
         /// It waits for its proof. For a dry run: it would wait.
         Waiting,
@@ -320,7 +312,6 @@ vocabulary!(
 /// One cutover, or one dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Cutover {
     /// The ID of its request.
     pub id: String,
@@ -358,7 +349,6 @@ impl Cutover {
 
 /// The state of a source, read in one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SourceObservation {
     /// `@@server_uuid`.
     pub server_uuid: ServerUuid,

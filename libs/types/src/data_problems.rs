@@ -12,7 +12,6 @@ pub type DataProblems = BTreeMap<SiteName, ServerProblems>;
 
 /// The problems of one server's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServerProblems {
     /// Another server at the same site does not have them.
     #[serde(rename = "serverUUID")]

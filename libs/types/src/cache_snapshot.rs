@@ -8,7 +8,6 @@ use crate::Epoch;
 /// The cache master's snapshot in the latest snapshot upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct CacheSnapshot {
     /// The epoch of the upgrade's claim. The entry has no effect under any other claim.
     pub epoch: Epoch,
@@ -27,7 +26,6 @@ pub struct CacheSnapshot {
 
 /// The states of a [`CacheSnapshot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum SnapshotState {
     /// The master's writes are being paused, and its data saved.
     Saving,

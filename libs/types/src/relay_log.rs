@@ -2,7 +2,6 @@
 
 /// How far the applier may go, and what it has ahead.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RelayLogFiles {
     /// The name of the files, without the extension.
     pub base_name: String,
@@ -37,7 +36,6 @@ impl RelayLogFiles {
 
 /// The header of one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RelayLogFile {
     /// The extension of its name.
     pub number: u64,
