@@ -112,7 +112,8 @@ pub(crate) enum Verb {
     /// Acquire or renew the group's claim for an update, a restore or other maintenance.
     ///
     /// While the claim is held, no failover starts, not even in an emergency, and no other owner can acquire it.
-    /// Exit codes: 0 claimed or
+    /// While the group has no writer, a claim that is not renewed expires after 30s, or after its --ttl up to 2m, unless
+    /// its kind is restore. Exit codes: 0 claimed or
     /// renewed, 1 held by another owner or a deployment is in progress, 64 usage error, 69 API server unreachable or
     /// request refused.
     Claim(Claim),
@@ -462,7 +463,7 @@ pub(crate) struct Claim {
     /// Site whose keyring is rotated (keyring-rotation only).
     #[arg(long)]
     pub(crate) site: Option<String>,
-    /// Time after which the claim expires unless it is renewed. Default: no expiry.
+    /// Time after which the claim expires unless it is renewed. Default: no expiry while the group has a writer.
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) ttl: Option<Duration>,
 }

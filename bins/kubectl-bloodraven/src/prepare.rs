@@ -19,7 +19,7 @@ use bloodraven_types::{ConfigDuration, Group, SiteName};
 
 use crate::api::{Server, WriteOutcome};
 use crate::args::Kind;
-use crate::claim::release_if_held;
+use crate::claim::{release_if_held, while_renewing};
 use crate::clock;
 use crate::exit::{self, report_error};
 use crate::render;
@@ -37,8 +37,8 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The claim expires after this time if the process is killed. Each step renews it.
-const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(1800);
+/// How long the claim of a killed process delays failovers and repairs.
+const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(15);
 /// A status newer than this means that controllers are managing the group.
 const MAX_STATUS_AGE: Duration = Duration::from_secs(60);
 
@@ -369,10 +369,13 @@ async fn execute_steps(
             );
         }
         // Release the claim while watching: the step changes nothing and may take a day.
-        if step.act == Action::WatchViolations {
+        let work = Box::pin(executor.execute_step(step));
+        let done = if step.act == Action::WatchViolations {
             release_if_held(server, name, Kind::Bootstrap, claimant).await?;
-        }
-        let done = executor.execute_step(step).await;
+            work.await
+        } else {
+            while_renewing(server, name, claimant, work).await
+        };
         done.with_context(|| {
             format!("step {number} failed; earlier steps remain applied, and running prepare again resumes from here")
         })?;

@@ -109,6 +109,7 @@ impl Section {
             | EventReason::PlannedFailoverHoldAcknowledgmentIgnored
             | EventReason::PlannedFailoverHoldAcknowledged
             | EventReason::DeploymentLeaseRevoked
+            | EventReason::ClaimExpired
             | EventReason::DragonflyPromotionStarted
             | EventReason::DragonflyPromotionSucceeded
             | EventReason::DragonflyPromotionFailed

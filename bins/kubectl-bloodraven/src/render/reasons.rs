@@ -278,7 +278,7 @@ pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Expla
         ),
         EmergencyWaitReason::ClaimHeld => explanation(
             "another operation holds the claim",
-            "wait for it to complete; if its owner is gone, use kubectl bloodraven release",
+            "wait for it to complete or expire; if its owner is gone, use kubectl bloodraven release",
         ),
         EmergencyWaitReason::CooldownActive => explanation(
             "the last failover was less than spec.failoverCooldown ago, and the old primary is not confirmed stopped",

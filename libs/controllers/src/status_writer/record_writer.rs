@@ -22,7 +22,9 @@ use bloodraven_failover::{
     Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, needs_ticks, step,
 };
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
-use bloodraven_types::{Fact, Group, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation};
+use bloodraven_types::{
+    EventReason, Fact, Group, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation,
+};
 use futures::future::BoxFuture;
 
 use durability::ReportState;
@@ -309,7 +311,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         self.record.resend_commands(interval).await;
     }
 
-    /// Expires another actor's claim that was not renewed within its time to live. The write is conditional on the
+    /// Expires another actor's claim that was not renewed in time. The write is conditional on the
     /// watched version, so a concurrent renewal wins.
     pub async fn expire_claim(&mut self) {
         self.expire_recovery_claim().await;
@@ -329,6 +331,11 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             Ok(committed) => {
                 tracing::warn!(group = %self.record.key, holder, epoch = %group.epoch(), "a claim was not renewed in time and has expired");
                 self.record.cached_group = Some(Arc::new(committed));
+                let message = format!("the claim of {} was not renewed in time", holder.unwrap_or_default());
+                self.record
+                    .store
+                    .emit_event(&group, EventReason::ClaimExpired, &message)
+                    .await;
             }
             // Whatever the write's outcome, the next check reads the current object.
             Err(error) => {

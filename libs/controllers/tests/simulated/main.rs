@@ -26,6 +26,7 @@ mod durability;
 mod emergency;
 mod fence;
 mod fleet;
+mod forgotten_claims;
 mod gate;
 mod grant;
 mod isolated_primary;

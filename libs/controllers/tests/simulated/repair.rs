@@ -8,7 +8,7 @@ use bloodraven_controllers::topology_manager::repair::{
 use bloodraven_failover::Input;
 use bloodraven_failover::lease::change;
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::ownership::claimant::{ClaimRefusal, expire, take};
+use bloodraven_failover::ownership::claimant::{ClaimRefusal, ClaimWatch, take};
 use bloodraven_failover::repair::reassert::ReassertObstacle;
 use bloodraven_failover::repair::{IdentifiedPrimary, KeepReason, Resolution};
 use bloodraven_ports::LeaseStore as _;
@@ -470,7 +470,7 @@ fn crash_at_every_await(prepare: fn() -> World, repair: Repair, is_done: fn(&Wor
 
 /// Expires the claim, as the record writer does once it has not been renewed within its time to live.
 fn expire_claim(group: &mut Group) {
-    let claim = group.status.claim.clone().unwrap();
-    assert!(claim.ttl.is_some(), "a repair's claim expires automatically");
-    group.status = expire(group, claim.epoch, claim.renewals).unwrap();
+    let (ttl, mut watch) = (group.status.claim.as_ref().unwrap().ttl, ClaimWatch::default());
+    assert_eq!(watch.expire_if_due(group, Duration::ZERO), None);
+    group.status = watch.expire_if_due(group, ttl.unwrap().get()).unwrap();
 }

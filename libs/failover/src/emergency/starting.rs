@@ -9,6 +9,7 @@ use super::advice::suggest_from_status;
 use super::record::{add_event, clear_wait, record_wait};
 use crate::cache_topology::upgrade::upgraded_site;
 use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
+use crate::ownership::forgotten;
 use crate::status::history;
 use crate::step::{Step, Verdict, Write};
 
@@ -103,7 +104,7 @@ pub(super) fn try_take_claim(
                 | ClaimRefusal::UnknownSite { .. }
                 | ClaimRefusal::Free => EmergencyWaitReason::ClaimHeld,
             },
-            detail: refused.to_string(),
+            detail: describe_refusal(group, &refused),
         })?;
     let is_chosen = super::chosen_site(group, run).is_some();
     if lost.lease == LeaseSight::None && group.spec.write_lease.enabled {
@@ -115,6 +116,14 @@ pub(super) fn try_take_claim(
         };
     }
     check_cooldown(group, lost, now).map(|()| taken.status)
+}
+
+fn describe_refusal(group: &Group, refused: &ClaimRefusal) -> String {
+    let limit = group.status.claim.as_ref().and_then(forgotten::outage_limit);
+    match limit.filter(|_| matches!(refused, ClaimRefusal::Other { .. })) {
+        Some(limit) => format!("{refused}; unless it is renewed, it expires after {limit} without a writer"),
+        None => refused.to_string(),
+    }
 }
 
 /// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has

@@ -10,7 +10,7 @@ use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::{ConfigDuration, Epoch, Group, ObjectUid, Phase, RunId, SiteName, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
-use crate::ownership::hold;
+use crate::ownership::{forgotten, hold};
 use crate::planned::legacy;
 
 /// A request for the claim.
@@ -22,7 +22,8 @@ pub struct Claimant {
     pub owner: String,
     /// The affected site, if the operation is limited to one.
     pub site: Option<SiteName>,
-    /// How long the claim lasts without a renewal. If `None`, it lasts until it is released.
+    /// How long the claim lasts without a renewal. If `None`, it lasts until it is released, or until it has
+    /// [blocked writes for too long](forgotten).
     pub ttl: Option<ConfigDuration>,
 }
 
@@ -40,6 +41,8 @@ pub struct AcquiredClaim {
 #[derive(Clone, Debug, Default)]
 pub struct ClaimWatch {
     seen: Option<((ObjectUid, Epoch, u64), Duration)>,
+    /// Since when the group has needed the claim in order to accept writes.
+    needed_since: Option<Duration>,
     /// The value of a repair's claim annotation, and when it was first seen.
     beside: Option<(String, Duration)>,
 }
@@ -167,34 +170,32 @@ pub fn release(group: &Group, kind: ClaimKind, owner: &str) -> Result<GroupStatu
     }
 }
 
-/// Expires a claim that was not renewed within its `ttl`. The status writer passes the epoch and renewal count that it
-/// last observed. Returns `None` if the claim has since been renewed or replaced.
-pub fn expire(group: &Group, epoch: Epoch, renewals: u64) -> Option<GroupStatus> {
-    let claim = group.status.claim.as_ref()?;
-    let same = claim.epoch == epoch && claim.renewals == renewals && claim.ttl.is_some();
-    let other = matches!(claim::holder(group), Claim::Other { .. });
-    (same && other).then(|| without_claim(group))
-}
-
-/// Whether the claim expires automatically unless its owner renews it.
+/// Whether the claim can expire unless its owner renews it.
 pub fn can_expire(group: &Group) -> bool {
-    group.status.claim.as_ref().is_some_and(|claim| claim.ttl.is_some())
+    let claim = group.status.claim.as_ref();
+    claim.is_some_and(|claim| claim.ttl.is_some() || forgotten::outage_limit(claim).is_some())
 }
 
 impl ClaimWatch {
-    /// Returns the status without the claim once its epoch and renewal count have been unchanged for the full TTL.
+    /// Returns the status without the claim once its epoch and renewal count have been unchanged for the full TTL, or
+    /// for its [limit in a write outage](forgotten).
     pub fn expire_if_due(&mut self, group: &Group, monotonic: Duration) -> Option<GroupStatus> {
         let claim = group.status.claim.as_ref()?;
         let key = (group.uid.clone(), claim.epoch, claim.renewals);
         let since = match &self.seen {
             Some((seen, since)) if *seen == key => *since,
             Some(_) | None => {
-                self.seen = Some((key, monotonic));
+                (self.seen, self.needed_since) = (Some((key, monotonic)), None);
                 monotonic
             }
         };
-        let over = monotonic.saturating_sub(since) >= claim.ttl?.get();
-        over.then(|| expire(group, claim.epoch, claim.renewals)).flatten()
+        self.needed_since = forgotten::is_claim_needed(group).then(|| self.needed_since.unwrap_or(monotonic));
+        let has_lasted = |since: Option<Duration>, limit: Option<ConfigDuration>| {
+            (since.zip(limit)).is_some_and(|(since, limit)| monotonic.saturating_sub(since) >= limit.get())
+        };
+        let is_due =
+            has_lasted(Some(since), claim.ttl) || has_lasted(self.needed_since, forgotten::outage_limit(claim));
+        (is_due && matches!(claim::holder(group), Claim::Other { .. })).then(|| without_claim(group))
     }
 
     /// Whether a repair's claim annotation has been unchanged for the full TTL, and should be removed.

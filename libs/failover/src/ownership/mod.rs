@@ -3,5 +3,6 @@
 pub mod automation_hold;
 pub mod claim;
 pub mod claimant;
+pub mod forgotten;
 pub mod hold;
 pub mod leadership;

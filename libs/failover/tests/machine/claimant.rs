@@ -1,9 +1,16 @@
 //! The claim as other actors take, renew and release it.
 
+use std::time::Duration;
+
+use bloodraven_failover::fitness::code;
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::ownership::claimant::{ClaimRefusal, Claimant, expire, release, take};
+use bloodraven_failover::ownership::claimant::{ClaimRefusal, ClaimWatch, Claimant, release, take};
+use bloodraven_failover::standby::SEED_CLAIM_HOLDER;
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, WaitReason};
+use bloodraven_types::{
+    ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, SiteState, WaitReason, annotation,
+};
 use uuid::Uuid;
 
 use crate::kit::{IAD, PDX, World, at, facts, groups, site};
@@ -249,26 +256,118 @@ fn a_renewal_keeps_the_epoch() {
     assert_eq!(claim, expected);
 }
 
-/// A claim expires only if it is unchanged since it was observed, and not if it was renewed, reacquired or has no time
-/// to live. report: B42, B49; spec: PF-CLM-01
+/// The second at which the claim expires, if `change` is applied to the group at each second of ten minutes.
+fn expiry(mut group: Group, change: impl Fn(&mut Group, u64)) -> Option<u64> {
+    let mut watch = ClaimWatch::default();
+    (0..600).find(|second| {
+        change(&mut group, *second);
+        let status = watch.expire_if_due(&group, Duration::from_secs(*second));
+        status.is_some_and(|status| {
+            let claim = status.claim.unwrap();
+            assert_eq!((claim.kind, claim.epoch), (None, group.epoch()));
+            true
+        })
+    })
+}
+
+fn fence_primary(group: &mut Group, _: u64) {
+    groups::status_of(group, IAD).state = SiteState::ReadOnly;
+}
+
+/// In a healthy group a claim expires only by its time to live, counted from its last renewal. report: B42, B49; spec: PF-CLM-01
 #[test]
 fn a_claim_expires_only_if_unchanged() {
     let lasting = Claimant {
-        ttl: Some(ConfigDuration::seconds(30)),
+        ttl: Some(ConfigDuration::seconds(300)),
         ..claimant(ClaimKind::Update, "updater")
     };
-    let mut group = groups::orders();
-    group.status = take(&group, &lasting, at(5)).unwrap().status;
-    assert_eq!(expire(&group, Epoch::new(2), 0), None);
-    let lapsed = expire(&group, Epoch::new(1), 0).unwrap();
-    assert_eq!(lapsed.claim.as_ref().unwrap().kind, None);
-    assert_eq!(lapsed.claim.as_ref().unwrap().epoch, Epoch::new(1));
-    group.status = take(&group, &lasting, at(9)).unwrap().status;
-    assert_eq!(expire(&group, Epoch::new(1), 0), None, "renewed");
-    assert!(expire(&group, Epoch::new(1), 1).is_some());
+    let take_at = |times: [u64; 2]| {
+        expiry(groups::orders(), |group, second| {
+            if times.contains(&second) {
+                group.status = take(group, &lasting, at(5)).unwrap().status;
+            }
+        })
+    };
+    assert_eq!([take_at([0, 0]), take_at([0, 9])], [Some(300), Some(309)]);
     let endless = claimed_group(&groups::orders(), ClaimKind::Update, "updater");
-    assert_eq!(expire(&endless, Epoch::new(1), 0), None);
-    // A planned run's claim never expires.
-    let world = World::at_phase(Phase::Draining);
-    assert_eq!(expire(&world.group, world.group.epoch(), 0), None);
+    assert_eq!(expiry(endless, |_, _| ()), None);
+    assert_eq!(expiry(World::at_phase(Phase::Draining).group, fence_primary), None);
+}
+
+/// In a write outage every tool's claim expires, except those that protect partial data. spec: PF-CLM-02
+#[test]
+fn only_a_claim_that_protects_data_outlasts_an_outage() {
+    for (kind, owner, expected) in [
+        (ClaimKind::Update, "tool", Some(30)),
+        (ClaimKind::Bootstrap, "tool", Some(30)),
+        (ClaimKind::KeyringRotation, "tool", Some(30)),
+        (ClaimKind::Recovery, "tool", Some(30)),
+        (ClaimKind::DragonflyUpgrade, "tool", Some(30)),
+        (ClaimKind::Restore, "tool", None),
+        (ClaimKind::Bootstrap, SEED_CLAIM_HOLDER, None),
+        (ClaimKind::Emergency, "run", None),
+    ] {
+        let group = claimed_group(&groups::orders(), kind, owner);
+        assert_eq!(expiry(group, fence_primary), expected, "{kind} of {owner}");
+    }
+}
+
+/// A claim expires when it stands between the group and a writer, and not when the group is slow, new or a standby. spec: PF-CLM-02
+#[test]
+fn a_claim_expires_only_when_writes_need_it() {
+    fn annotate(group: &mut Group, key: &str, value: &str) {
+        group.annotations.insert(key.to_owned(), value.to_owned());
+    }
+    fn block_commits(group: &mut Group, is_blocked: bool) {
+        let problem = is_blocked.then(|| SiteProblem::new(code::COMMITS_BLOCKED, &[], ""));
+        groups::status_of(group, IAD).problems = Vec::from_iter(problem);
+    }
+    fn make_standby(group: &mut Group, _: u64) {
+        annotate(group, annotation::STANDBY, "following:1");
+        fence_primary(group, 0);
+    }
+    type Change = fn(&mut Group, u64);
+    let cases: [(&str, Change, Option<u64>); 7] = [
+        (
+            "hanging commits",
+            |group, second| block_commits(group, second >= 100),
+            Some(130),
+        ),
+        (
+            "slow commits",
+            |group, second| block_commits(group, second % 25 > 0),
+            None,
+        ),
+        (
+            "a drain",
+            |group, _| annotate(group, annotation::TERMINATING_PRIMARY, IAD),
+            Some(30),
+        ),
+        (
+            "failed probes",
+            |group, _| groups::status_of(group, IAD).state = SiteState::Unreachable,
+            None,
+        ),
+        (
+            "a new group",
+            |group, _| {
+                fence_primary(group, 0);
+                group.status.active_site = None;
+            },
+            None,
+        ),
+        ("a standby", make_standby, None),
+        (
+            "a cutover",
+            |group, _| {
+                make_standby(group, 0);
+                annotate(group, annotation::CUTOVER, "{}");
+            },
+            Some(30),
+        ),
+    ];
+    for (name, change, expected) in cases {
+        let group = claimed_group(&groups::orders(), ClaimKind::Bootstrap, "tool");
+        assert_eq!(expiry(group, change), expected, "{name}");
+    }
 }

@@ -50,6 +50,8 @@ vocabulary!(
         PlannedFailoverHoldAcknowledged,
         /// A topology change or an administrator revoked a deployment hold.
         DeploymentLeaseRevoked,
+        /// The owner of a claim did not renew it in time, so failovers and repairs no longer wait for it.
+        ClaimExpired,
         /// A cache promotion is starting.
         DragonflyPromotionStarted,
         /// A cache was promoted to master.
@@ -185,6 +187,7 @@ impl EventReason {
             | Self::PlannedFailoverHoldPersisted
             | Self::PlannedFailoverHoldAcknowledgmentIgnored
             | Self::DeploymentLeaseRevoked
+            | Self::ClaimExpired
             | Self::DragonflyPromotionFailed
             | Self::DragonflySyncTimedOut
             | Self::DragonflySessionsLost

@@ -311,7 +311,8 @@ pub struct ClaimStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
     /// How long the claim lasts without a renewal. If absent, it lasts until it is released. The status writer measures
-    /// this on its own monotonic clock, from when it first saw the renewal.
+    /// this on its own monotonic clock, from when it first saw the renewal. While the group has no writer, the limit is 30 s
+    /// if this is absent, and at most 2 minutes, except for a restore or a seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<ConfigDuration>,
     /// The number of renewals.

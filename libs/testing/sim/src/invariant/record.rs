@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::active_reclone;
 use bloodraven_failover::restore::deferred;
 use bloodraven_failover::standby;
 use bloodraven_failover::status::history;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, Reason, RunRef, StepState};
+use bloodraven_types::{
+    Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, Reason, RunRef, SiteState, StepState,
+};
 
 use super::Invariant;
 use crate::processes::{PROBER, RESTORE, TOPOLOGY_MANAGER};
@@ -403,9 +406,17 @@ impl WorldState {
     fn check_claim(&mut self, before: &Group, after: &Group) {
         // A claim that was not renewed within its TTL belongs to a frozen process, so the record writer may clear it.
         let now = self.began.after(self.now);
+        let is_in_outage = before.status.emergency.as_ref().is_some_and(|run| run.is_live())
+            || before.status.sites.iter().all(|site| {
+                site.state != SiteState::Writable || fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
+            });
         let is_in_effect = |claim: &ClaimStatus| {
             let ends = claim.since.zip(claim.ttl).map(|(since, ttl)| since.after(ttl.get()));
-            ends.is_none_or(|ends| now < ends)
+            // A claim that protects no data also ends after 30 s of a write outage.
+            let may_be_forgotten = matches!(claim.kind, Some(ClaimKind::Update | ClaimKind::Bootstrap))
+                && is_in_outage
+                && (claim.since).is_some_and(|since| now.since(since) >= Duration::from_secs(30));
+            ends.is_none_or(|ends| now < ends) && !may_be_forgotten
         };
         if let Claim::Other { kind, holder } = claim::holder(before)
             && before.status.claim != after.status.claim
