@@ -210,8 +210,12 @@ fn has_ended(group: &Group, run_id: RunId) -> bool {
 /// Whether an emergency failover can handle this loss. With the write lease disabled, nothing can prove that the former
 /// primary has stopped, so an administrator must act unless the group has opted out of the proof.
 pub fn can_handle_loss(group: &Group, lost: &PrimaryLost) -> bool {
-    let needs_no_proof = group.annotation(annotation::EMERGENCY_WITHOUT_LEASE) == Some("true");
-    lost.lease != LeaseSight::None || group.spec.write_lease.enabled || needs_no_proof
+    lost.lease != LeaseSight::None || is_automatic(group)
+}
+
+/// Whether the group has a write lease, or has opted out of its proof.
+pub(crate) fn is_automatic(group: &Group) -> bool {
+    group.spec.write_lease.enabled || group.annotation(annotation::EMERGENCY_WITHOUT_LEASE) == Some("true")
 }
 
 /// Whether a loss must be reported. It is not reported while an emergency failover is handling it, but is again if the

@@ -8,12 +8,12 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{DivergentTail, Durability, EmergencyWaitReason};
-use bloodraven_types::{Group, RunId, ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{Group, RunId, ServerUuid, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 
 use super::rejoin::is_automatic;
 use super::tail::replacing_failover;
 use crate::view::primary;
-use crate::{fitness, restore};
+use crate::{emergency, fitness, restore, standby};
 
 /// The point at which the group went on without a former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,8 +81,36 @@ pub fn decide_start(group: &Group, site: &SiteName) -> StartDecision {
         .is_some_and(|reason| reason != EmergencyWaitReason::LeaseNotEnded)
     {
         StartDecision::Unchanged("the failover cannot proceed, and may need this server")
-    } else {
+    } else if live.is_some_and(|run| run.target_site.as_ref().is_some_and(|target| target != site)) {
+        // The status may already describe the successor as the primary.
         StartDecision::Wait
+    } else {
+        obstacle_to_succession(group, site).map_or(StartDecision::Wait, StartDecision::Unchanged)
+    }
+}
+
+/// Why no failover will replace this primary with a proof of its tail. Most of these keep one from being recorded at all, so
+/// no wait reason would ever show them. Starting unchanged is always safe, and at worst costs a reclone.
+fn obstacle_to_succession(group: &Group, site: &SiteName) -> Option<&'static str> {
+    let server = fitness::status_of(group, site).and_then(|status| status.server_uuid);
+    let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
+    let could_succeed = |other: &SiteSpec| {
+        let is_down = fitness::status_of(group, &other.name).is_some_and(|seen| seen.state == SiteState::Unreachable);
+        other.name != *site
+            && other.role == SiteRole::PrimaryCandidate
+            && !is_down
+            && !fitness::is_paused(group, &other.name)
+    };
+    if standby::is_standby(group) {
+        Some("the group is a standby")
+    } else if !emergency::is_automatic(group) {
+        Some("spec.writeLease.enabled is false, so no site replaces it automatically")
+    } else if in_force.is_none_or(|in_force| server.is_some_and(|server| server != in_force.server_uuid)) {
+        Some("its commits did not wait for a replica, so it may have the only copy of them")
+    } else if !group.spec.sites.iter().any(could_succeed) {
+        Some("no other candidate is available to replace it")
+    } else {
+        None
     }
 }
 

@@ -4,14 +4,16 @@ use bloodraven_failover::fitness::code;
 use bloodraven_failover::repair::reclone::automatic::{explain_inaction, next_request, retry_time};
 use bloodraven_failover::repair::rewind::{StartDecision, decide_start};
 use bloodraven_failover::repair::tail::{classify, prove_unacknowledged};
-use bloodraven_types::annotation::PAUSED_SITES;
-use bloodraven_types::enums::{DivergentTail, Durability};
+use bloodraven_types::annotation::{PAUSED_SITES, STANDBY};
+use bloodraven_types::enums::{DivergentTail, Durability, EmergencyPhase};
 use bloodraven_types::fitness::{FullCopy, SiteProblem};
+use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::rejoin::RejoinPolicy;
-use bloodraven_types::{EmergencyFailover, Group};
+use bloodraven_types::{EmergencyFailover, Group, SiteRole, SiteState};
 use serde_json::{from_value, json};
 
+use crate::kit::emergency::EmergencyFixture;
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 use crate::recovery::group_after_emergency;
 
@@ -70,6 +72,59 @@ fn a_rewind_needs_the_whole_proof() {
     for (index, doubt) in DOUBTS.into_iter().chain(more).enumerate() {
         assert!(!may_cut(replaced(doubt), IAD, -60), "{index}");
     }
+}
+
+/// Whether the crashed primary `iad` of a healthy group waits for a successor after this change.
+fn waits_for_successor(change: Change) -> bool {
+    let mut group = groups::orders();
+    (group.spec.durability, group.spec.replication.rejoin) = (Durability::SemiSync, Some(RejoinPolicy::Automatic));
+    group.spec.write_lease.enabled = true;
+    group.status.lineage = vec![LineageEntry::new(site(IAD), server(IAD), gtids(IAD, "1"))];
+    group.status.semi_sync = from_value(json!({ "ackers": [PDX, FRA] })).unwrap();
+    set_in_force(&mut group, Some(IAD));
+    change(&mut group);
+    decide_start(&group, &site(IAD)) == StartDecision::Wait
+}
+
+fn set_in_force(group: &mut Group, primary: Option<&str>) {
+    group.status.semi_sync.as_mut().unwrap().in_force = primary.map(|primary| SemiSyncInForce {
+        server_uuid: server(primary),
+        wait_count: 1,
+    });
+}
+
+/// A crashed primary starts at once if no site can replace it automatically.
+#[test]
+fn a_primary_without_a_successor_starts_at_once() {
+    let obstacles: [Change; 7] = [
+        |group| groups::status_of(group, PDX).state = SiteState::Unreachable,
+        |group| drop(group.annotations.insert(PAUSED_SITES.to_owned(), PDX.to_owned())),
+        |group| group.spec.sites[1].role = SiteRole::DisasterRecovery,
+        |group| set_in_force(group, None),
+        |group| set_in_force(group, Some(PDX)),
+        |group| group.spec.write_lease.enabled = false,
+        |group| drop(group.annotations.insert(STANDBY.to_owned(), "following:1".to_owned())),
+    ];
+    assert_eq!(obstacles.map(waits_for_successor), [false; 7]);
+}
+
+/// A crashed primary waits for a candidate that is merely busy or not probed yet, and for one that is being promoted.
+#[test]
+fn a_primary_waits_for_a_slow_successor() {
+    let delays: [Change; 4] = [
+        |_| (),
+        |group| groups::status_of(group, PDX).state = SiteState::Saturated,
+        |group| groups::status_of(group, PDX).state = SiteState::Unknown,
+        |group| {
+            group.status.emergency = EmergencyFixture::at_phase(EmergencyPhase::Publishing)
+                .group
+                .status
+                .emergency
+                .clone();
+            set_in_force(group, Some(PDX));
+        },
+    ];
+    assert_eq!(delays.map(waits_for_successor), [true; 4]);
 }
 
 /// What keeps the policy from trusting a tail also changes its class in the status.
