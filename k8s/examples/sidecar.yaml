@@ -92,13 +92,21 @@ spec:
                 command:
                   - /bin/sh
                   - -c
-                  # Waits 2 s for the sidecar to write into the file, and then 65 s for it to move or fence the primary and remove the file.
-                  # Without its answer, disconnects the clients of a semi-sync source, since a shutdown would confirm their waiting commits.
+                  # Waits 65 s for the sidecar to write into the file, move or fence the primary, and remove the file. A shutdown would confirm the
+                  # commits that wait for a replica. So if the sidecar does not finish, or is silent while commits hang, this disconnects their clients.
                   - |
-                    : >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 65 ]; do sleep 1; done
-                    [ ! -e "$0" ] || MYSQL_PWD=$(cat "$1") mysql --no-defaults --user=fence --socket="${0%/*}/mysqld.sock" --connect-timeout=3 --execute="
-                      SET GLOBAL offline_mode = EXISTS (SELECT 1 FROM performance_schema.global_variables WHERE variable_value = 'ON'
-                        AND variable_name IN ('offline_mode', 'rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled'))"
+                    password=$1; n=0; before=
+                    sql() { MYSQL_PWD=$(cat "$password") mysql --no-defaults --user=fence --socket="${0%/*}/mysqld.sock" --connect-timeout=3 -Nse "$1"; }
+                    : >"$0"
+                    while sleep 1; [ -e "$0" ] && [ $((n += 1)) -lt 65 ]; do
+                      [ ! -s "$0" ] || continue
+                      waiting=$(sql "SELECT CONCAT('after ', @@gtid_executed) FROM performance_schema.global_status
+                        WHERE variable_name LIKE 'Rpl_semi_sync_%_wait_sessions' AND variable_value > 0") || waiting=
+                      [ -z "$waiting" ] || [ "$waiting" != "$before" ] || break
+                      before=$waiting
+                    done
+                    [ ! -e "$0" ] || sql "SET GLOBAL offline_mode = EXISTS (SELECT 1 FROM performance_schema.global_variables WHERE variable_value = 'ON'
+                      AND variable_name IN ('offline_mode', 'rpl_semi_sync_source_enabled', 'rpl_semi_sync_master_enabled'))"
                     rm -f "$0"
                   - /var/run/mysqld/prestop
                   - /etc/fence/password

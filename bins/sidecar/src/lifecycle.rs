@@ -105,7 +105,7 @@ pub(crate) async fn serve_hook_file(
         let Ok(mut request) = std::fs::OpenOptions::new().write(true).open(file) else {
             continue;
         };
-        // Without an answer, the hook assumes that there is no sidecar, and lets the server stop.
+        // Until it has this answer, the hook itself disconnects the clients of commits that hang.
         if request.write_all(b"wait\n").is_ok() {
             tracing::info!(%site, "the server is about to be stopped");
             announce(true);

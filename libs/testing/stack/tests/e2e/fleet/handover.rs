@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::lab::{CacheImplementation, ProcessName, SiteRole};
+use bloodraven_stack::lab::{CacheImplementation, ExtractedTree, Part, ProcessName, SiteRole};
 use bloodraven_stack::{Stack, StackOptions};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
@@ -26,18 +26,39 @@ fn three_candidates(hint: &str) -> StackOptions {
     options
 }
 
-/// Deletes the site's pod, and stops its server when the hook returns. Fails if the hook gave up.
-async fn terminate(stack: &Stack, site: &str) -> TestResult {
+async fn delete_pod(stack: &Stack, site: &str) -> TestResult {
     let pod = format!("pod/mysql-orders-{site}-0");
     let finalizer = r#"{"metadata":{"finalizers":["example.com/kubelet"]}}"#;
     stack.kubectl(["patch", &pod, "--patch", finalizer]).await?;
     stack.kubectl(["delete", &pod, "--wait=false"]).await?;
+    Ok(())
+}
+
+/// Deletes the site's pod, and stops its server when the hook returns. Fails if the hook gave up.
+async fn terminate(stack: &Stack, site: &str) -> TestResult {
+    delete_pod(stack, site).await?;
     let may_stop = stack.call_pre_stop_hook(site, GRACE_PERIOD).await?;
     if !may_stop {
         let run = stack.read_group().await?.run().map(|run| run.message.clone());
         return Err(format!("the hook of {site} gave up; last run: {run:?}").into());
     }
     Ok(stack.lab().stop(&mysqld(site)).await?)
+}
+
+/// Runs the `preStop` script of the example for adopted servers, in the pod of `iad`.
+pub(crate) async fn run_hook(stack: &Stack) -> TestResult {
+    let example: serde_json::Value =
+        serde_saphyr::from_str(include_str!("../../../../../../k8s/examples/sidecar.yaml"))?;
+    let script = example.pointer("/spec/template/spec/containers/0/lifecycle/preStop/exec/command/2");
+    let script = script.and_then(|script| script.as_str()).ok_or("no hook")?;
+    let client = ExtractedTree::of(Part::Mysql)?.command("usr/bin/mysql")?.join("' '");
+    let password = stack.dir().join("fence-password");
+    std::fs::write(&password, &stack.lab().credentials().fence.password)?;
+    let mut hook = tokio::process::Command::new("sh");
+    hook.args(["-ec", &script.replace(" mysql ", &format!(" '{client}' "))]);
+    hook.args([stack.lab().site(IAD)?.socket.with_file_name("prestop"), password]);
+    assert!(hook.status().await?.success());
+    Ok(())
 }
 
 /// Requires that `termination` moves the primary to `target` without an emergency failover and loses no write.
@@ -130,6 +151,49 @@ async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
     assert_handover(&stack, PDX, async {
         run_hook(IAD).await?;
         Ok(stack.lab().stop(&mysqld(IAD)).await?)
+    })
+    .await
+}
+
+/// A sidecar that answers the hook seconds late, as on a busy node, still gets the primary moved by a planned failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_sidecar_still_hands_over() -> TestResult {
+    let options = StackOptions::for_test("handover-late").with_spec("sidecar", json!({ "leaseTimeout": "15s" }));
+    let stack = start(options.with_cooldown()).await?;
+    assert_handover(&stack, PDX, async {
+        stack.pause_sidecar(IAD)?;
+        let resume = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            Ok(stack.resume_sidecar(IAD)?)
+        };
+        let stop = async {
+            run_hook(&stack).await?;
+            TestResult::Ok(stack.lab().stop(&mysqld(IAD)).await?)
+        };
+        tokio::try_join!(resume, stop).map(drop)
+    })
+    .await
+}
+
+/// A drain moves the primary by a planned failover even if its sidecar answers only afterwards.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_does_not_wait_for_the_sidecar() -> TestResult {
+    let options = StackOptions::for_test("handover-drain").with_spec("sidecar", json!({ "leaseTimeout": "30s" }));
+    let stack = start(options.with_cooldown()).await?;
+    assert_handover(&stack, PDX, async {
+        stack.pause_sidecar(IAD)?;
+        let drain = async {
+            // The admission controller is late too.
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            delete_pod(&stack, IAD).await?;
+            wait_for_commit(&stack, PDX).await?;
+            Ok(stack.resume_sidecar(IAD)?)
+        };
+        let stop = async {
+            run_hook(&stack).await?;
+            TestResult::Ok(stack.lab().stop(&mysqld(IAD)).await?)
+        };
+        tokio::try_join!(drain, stop).map(drop)
     })
     .await
 }

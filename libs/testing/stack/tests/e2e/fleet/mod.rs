@@ -5,7 +5,7 @@ mod acknowledgers;
 mod distance;
 mod fitness;
 pub(crate) mod fixture;
-mod handover;
+pub(crate) mod handover;
 mod health;
 mod keyring;
 mod last_site;

@@ -1,10 +1,11 @@
 //! A primary is shut down while a commit waits for an acknowledgement.
 
-use bloodraven_lab::{ExtractedTree, LinkFault, LinkHandle, Part};
+use bloodraven_lab::{LinkFault, LinkHandle};
 use bloodraven_types::enums::{DivergentTail, EmergencyWaitReason};
 use tokio::task::JoinHandle;
 
 use super::*;
+use crate::fleet::handover::run_hook;
 
 const DUMP_THREADS: &str = "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
 
@@ -43,22 +44,6 @@ async fn confirm_commit_by_shutdown(stack: &Stack) -> TestResult<LinkHandle> {
     Ok(cut)
 }
 
-/// Runs the `preStop` script of the example for adopted servers.
-async fn run_hook(stack: &Stack) -> TestResult {
-    let example: serde_json::Value =
-        serde_saphyr::from_str(include_str!("../../../../../../k8s/examples/sidecar.yaml"))?;
-    let script = example.pointer("/spec/template/spec/containers/0/lifecycle/preStop/exec/command/2");
-    let script = script.and_then(|script| script.as_str()).ok_or("no hook")?;
-    let client = ExtractedTree::of(Part::Mysql)?.command("usr/bin/mysql")?.join("' '");
-    let password = stack.dir().join("fence-password");
-    std::fs::write(&password, &stack.lab().credentials().fence.password)?;
-    let mut hook = tokio::process::Command::new("sh");
-    hook.args(["-ec", &script.replace(" mysql ", &format!(" '{client}' "))]);
-    hook.args([stack.lab().site(IAD)?.socket.with_file_name("prestop"), password]);
-    assert!(hook.status().await?.success());
-    Ok(())
-}
-
 /// After the `preStop` hook the client gets an error, and the site rejoins.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_hook_keeps_a_shutdown_from_confirming_commits() -> TestResult {
@@ -84,7 +69,8 @@ async fn the_hook_needs_no_sidecar() -> TestResult {
     let stack = start_group(with_long_lease(automatic("shutdown-alone"))).await?;
     let (_cut, write) = stall_commit(&stack).await?;
     stack.kill_sidecar(IAD).await?;
-    run_hook(&stack).await?;
+    // The hook must not use up a short grace period, nor leave the fence to the guard.
+    tokio::time::timeout(Duration::from_secs(15), run_hook(&stack)).await??;
     stack.lab().stop(&mysqld(IAD)).await?;
     assert!(!write.await?);
     Ok(stack.down().await?)
