@@ -109,13 +109,31 @@ impl Stall {
         self.seen.saturating_sub(self.since)
     }
 
-    pub(super) fn problem(&self, group: &Group, is_writable: bool) -> Option<SiteProblem> {
+    /// Whether successive probes have found the server waiting for its disk. One probe often finds a busy applier in a commit.
+    pub(super) fn is_disk_stuck(&self) -> bool {
+        self.cause == CommitWait::Storage && self.seen.saturating_sub(self.cause_since) > self.allowance
+    }
+
+    /// `full_replicas` are the acknowledgers that their disks keep from receiving.
+    pub(super) fn problem(&self, group: &Group, is_writable: bool, full_replicas: &[String]) -> Option<SiteProblem> {
         let (jobs, threshold): (&[SiteJob], _) = if is_writable {
             (&[], PRIMARY_STALL_THRESHOLD)
         } else {
             (&[SiteJob::Target], REPLICA_STALL_THRESHOLD + self.allowance)
         };
-        let problem = || SiteProblem::new(code::COMMITS_BLOCKED, jobs, self.message(group)).first_seen(self.first_seen);
+        let problem = || {
+            let message = if self.cause == CommitWait::Acknowledgement && !full_replicas.is_empty() {
+                // Writes without a second copy would fill the primary's volume too, which is usually of the same size.
+                format!(
+                    "commits wait for semi-sync acknowledgements, because the disk is full or does not respond at {}; free space or \
+                     expand the volumes there, and check the volume of this site too",
+                    full_replicas.join(", ")
+                )
+            } else {
+                self.message(group)
+            };
+            SiteProblem::new(code::COMMITS_BLOCKED, jobs, message).first_seen(self.first_seen)
+        };
         (self.duration() >= threshold).then(problem)
     }
 

@@ -69,6 +69,8 @@ struct Site {
     /// Whether the latest probe succeeded.
     responds: bool,
     stall: Option<Stall>,
+    /// Whether the last inspection found the server stuck on its disk. Failed probes keep this, since a full disk can abort mysqld.
+    is_disk_stuck: bool,
     tables: TableCheck,
     unguarded_probes: u32,
     /// Inspections in a row that found the server at its connection limit.
@@ -277,6 +279,7 @@ impl Tracker {
         let (server_uuid, is_writable, has_history) =
             (sample.server_uuid, sample.is_writable, !sample.executed.is_empty());
         site.stall = Stall::from_probe(site.stall.take(), &inspection.commits, is_writable, monotonic, now);
+        site.is_disk_stuck = site.stall.as_ref().is_some_and(Stall::is_disk_stuck);
         if is_writable {
             self.compare_replicas(server_uuid, &inspection.commits);
         }
@@ -367,7 +370,9 @@ impl Tracker {
         };
         let mut problems: Vec<SiteProblem> = annotations::pause_problem(group, &spec.name).into_iter().collect();
         problems.extend(site.check_restored(group, &spec.name));
-        problems.extend(site.stall.as_ref().and_then(|stall| stall.problem(group, is_writable)));
+        if let Some(stall) = &site.stall {
+            problems.extend(stall.problem(group, is_writable, &self.full_replicas(group, &spec.name)));
+        }
         problems.extend(site.memory.problems.iter().cloned());
         problems.extend(live.into_iter().filter(|problem| !skips_changes(problem)));
         let is_named =
@@ -410,6 +415,22 @@ impl Tracker {
         status.version = version.or_else(recorded).cloned();
         status.full_copy = self.full_copies.get(&spec.name);
         status.tables_verified = site.tables == TableCheck::Verified;
+    }
+
+    /// The quoted names of the sites that could acknowledge the commits of `primary`, but for their disks.
+    fn full_replicas(&self, group: &Group, primary: &SiteName) -> Vec<String> {
+        // A sidecar stops the receiver before relay logs fill the volume.
+        let was_stopped =
+            |status: &SiteStatus| !status.replicating && has_problem(&status.problems, code::BINARY_LOGS_AT_RISK);
+        let is_full = |name: &SiteName| {
+            self.sites.get(name).is_some_and(|site| site.is_disk_stuck)
+                || status_of(group, name).is_some_and(was_stopped)
+        };
+        let ackers = group.spec.sites.iter().filter(|site| {
+            site.name != *primary && site.role.may_acknowledge() && !annotations::is_paused(group, &site.name)
+        });
+        let full = ackers.filter(|site| is_full(&site.name));
+        full.map(|site| format!("\"{}\"", site.name)).collect()
     }
 
     fn check_idle_guard(&self, name: &SiteName, site: &Site) -> Option<SiteProblem> {

@@ -480,6 +480,60 @@ fn only_a_persistent_stall_leads_to_a_failover() {
     }
 }
 
+/// The problem of a primary whose commits have waited 2 s for acknowledgements, with `fault` applied before each poll.
+fn describe_missing_acknowledgements(fault: impl Fn(&mut Monitor)) -> String {
+    let mut monitor = Monitor::new();
+    for seconds in 0..=2 {
+        monitor.seconds = seconds;
+        fault(&mut monitor);
+        monitor.poll(IAD, 9, ServerSettings::default(), Some(CommitWait::Acknowledgement));
+    }
+    let problem = fitness::find_problem(
+        &groups::status_of(&mut monitor.group, IAD).problems,
+        code::COMMITS_BLOCKED,
+    );
+    problem.unwrap().message.clone()
+}
+
+/// A primary that waits for a replica with a full disk names that disk, and does not advise writes without a second copy.
+#[test]
+fn a_full_replica_is_named_by_the_primary() {
+    fn hang(monitor: &mut Monitor) {
+        monitor.poll(PDX, 5, ServerSettings::default(), Some(CommitWait::Storage));
+    }
+    let abort = |monitor: &mut Monitor| match monitor.seconds {
+        0 | 1 => hang(monitor),
+        _ => monitor.tracker.record_failed_probe(&site(PDX), Duration::from_secs(2)),
+    };
+    let stop_receiver = |monitor: &mut Monitor| {
+        let status = groups::status_of(&mut monitor.group, PDX);
+        status.replicating = false;
+        status.problems = vec![SiteProblem::new(code::BINARY_LOGS_AT_RISK, &[], "")];
+    };
+    for message in [hang, abort, stop_receiver].map(describe_missing_acknowledgements) {
+        assert!(
+            message.contains("the disk is full or does not respond at \"pdx\";"),
+            "{message}"
+        );
+        assert!(!message.contains("kubectl patch"), "{message}");
+    }
+}
+
+/// The disk of a replica that is merely slow, or that never acknowledges, is not blamed for missing acknowledgements.
+#[test]
+fn a_slow_replica_is_not_called_full() {
+    for (name, progress) in [(PDX, 1), (AMS, 0)] {
+        let message = describe_missing_acknowledgements(|monitor| {
+            let count = 5 + monitor.seconds * progress;
+            monitor.poll(name, count, ServerSettings::default(), Some(CommitWait::Storage));
+        });
+        assert!(
+            message.contains("kubectl patch") && !message.contains("disk"),
+            "{message}"
+        );
+    }
+}
+
 /// The time that a commit has waited for an acknowledgement or a lock does not count as a wait for the disk.
 #[test]
 fn a_new_cause_restarts_the_stall_limit() {

@@ -43,6 +43,36 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
     Ok(())
 }
 
+/// When the replicas' volumes fill before the primary's, the status names their disks, and does not advise giving up the second copy.
+#[tokio::test(flavor = "multi_thread")]
+async fn full_volumes_of_the_replicas_are_named() -> TestResult {
+    let Some(volume) = Volume::mount(1200)? else {
+        return Ok(());
+    };
+    let stack = start(options("replicas-full").with_spec("durability", json!("SemiSync"))).await?;
+    for site in [PDX, ORD] {
+        volume.take_data_of(&stack, site).await?;
+        wait_for_commit(&stack, IAD).await?;
+        catch_up(&stack, site, IAD).await?;
+    }
+    as_root(&stack, IAD, &["CREATE TABLE app.large (b LONGBLOB)"]).await?;
+    volume.leave_free(4)?;
+    assert!(std::fs::write(volume.path("filler"), vec![0; 16 << 20]).is_err());
+    let mut session = application(&stack, IAD).await?;
+    let large = "INSERT INTO app.large VALUES (REPEAT('x', 1 << 20))";
+    let hanging = tokio::spawn(async move { session.query_drop(large).await });
+    let names_disks = |group: &bloodraven_types::Group| {
+        let message = group.condition("Ready").map_or("", |ready| &ready.message);
+        message.contains(r#"the disk is full or does not respond at "pdx", "ord""#)
+            && !message.contains("kubectl patch")
+    };
+    stack
+        .wait_until("the full disks", SCENARIO_TIMEOUT, names_disks)
+        .await?;
+    assert!(!hanging.is_finished());
+    volume.leave_free(200)
+}
+
 /// A planned failover reaches a target whose applier is always in the middle of a commit, as on a slow disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_continuously_committing_target_is_promoted() -> TestResult {
