@@ -60,9 +60,5 @@ spec:
         - /metadata/annotations/bloodraven.shipstream.io~1last-failover-target
         - /metadata/annotations/bloodraven.shipstream.io~1last-failover-watermark
         - /metadata/annotations/bloodraven.shipstream.io~1last-failover-replica-session
-    # The pods of release 0.3.0 and earlier restart with these files, until a rollout replaces them.
-    - kind: ConfigMap
-      name: mysql-orders
-      jsonPointers: [/data]
   syncPolicy:
     syncOptions: [RespectIgnoreDifferences=true]

@@ -1,13 +1,10 @@
 //! Reading a run back from the stream, for administrators.
 
 use std::ops::Range;
-use std::time::Duration;
 
-use async_nats::jetstream::consumer::{DeliverPolicy, pull::OrderedConfig};
 use async_nats::jetstream::stream::{RawMessageErrorKind, Stream};
 use bloodraven_messages::v1::{Message, decode, group_subjects};
 use bloodraven_types::{GroupKey, RunId};
-use futures::StreamExt as _;
 use futures::future::try_join_all;
 use tracing::debug;
 
@@ -15,8 +12,6 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::stream::STREAM;
 
-/// Timeout for each stored message, so that a stalled stream cannot hang the CLI.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each message takes a round trip, so this many parts of the stream are read at once.
 const PARTS: u64 = 64;
 
@@ -35,14 +30,8 @@ pub async fn read_run(connection: &Connection, group: &GroupKey, run_id: Option<
     };
     let stream = connection.jetstream.get_stream(STREAM).await;
     let stream = stream.map_err(|error| failed("find it", error.into()))?;
-    let subjects = group_subjects(group);
-    let mut messages = match read_by_sequence(&stream, &subjects).await {
-        Ok(messages) => messages,
-        // The permissions of release 0.3.0 and earlier allow only a consumer.
-        Err(cause) => read_with_consumer(&stream, subjects)
-            .await
-            .map_err(|_| failed("read it to the end", cause))?,
-    };
+    let messages = read_by_sequence(&stream, &group_subjects(group)).await;
+    let mut messages = messages.map_err(|cause| failed("read it to the end", cause))?;
     messages.retain(|message| run_id.is_none_or(|id| id == message.about.run_id));
     Ok(messages)
 }
@@ -70,24 +59,6 @@ fn split(all: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let length = all.end.saturating_sub(all.start).div_ceil(PARTS);
     let starts = (0..PARTS).map(move |part| all.start + part * length);
     starts.map(move |start| start..all.end.min(start + length))
-}
-
-async fn read_with_consumer(stream: &Stream, filter_subject: String) -> std::result::Result<Vec<Message>, Cause> {
-    let config = OrderedConfig {
-        filter_subject,
-        deliver_policy: DeliverPolicy::All,
-        ..OrderedConfig::default()
-    };
-    let consumer = stream.create_consumer(config).await?;
-    let mut pending = consumer.cached_info().num_pending;
-    let (mut deliveries, mut messages) = (consumer.messages().await?, Vec::new());
-    while pending > 0 {
-        let next = tokio::time::timeout(READ_TIMEOUT, deliveries.next()).await?;
-        let stored = next.ok_or("the consumer has ended")??;
-        pending = stored.info()?.pending;
-        messages.extend(decode_or_skip(&stored.subject, &stored.payload));
-    }
-    Ok(messages)
 }
 
 fn decode_or_skip(subject: &str, payload: &[u8]) -> Option<Message> {

@@ -1,7 +1,7 @@
 //! `cargo xtask package`: packages the kubectl plugin for installation by hand or with Krew.
 //!
 //! ```text
-//! cargo build ─► plugin, scripts ─► kubectl-bloodraven-<version>-<os>-<architecture>.tar.gz ─► checksum ─► bloodraven.yaml
+//! cargo build ─► plugin, script ─► kubectl-bloodraven-<version>-<os>-<architecture>.tar.gz ─► checksum ─► bloodraven.yaml
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -20,12 +20,6 @@ use crate::prepare::{Build, PLUGIN_PROGRAMS, Prerequisites, prepare};
 /// The executable that kubectl runs for shell completion. It is a script because Krew rejects symlinks.
 const COMPLETION: &str = "kubectl_complete-bloodraven";
 const COMPLETION_SCRIPT: &str = "#!/bin/sh\nexec kubectl-bloodraven __complete \"$@\"\n";
-/// The `tar` command in the install guide of earlier releases names this file, and fails without it.
-const PLACEHOLDER: &str = "kubectl-bloodraven-mysql";
-const PLACEHOLDER_SCRIPT: &str = "#!/bin/sh
-echo 'kubectl-bloodraven-mysql is now part of kubectl-bloodraven; update the plugin and delete this file' >&2
-exit 1
-";
 /// Krew limits lines to 80 characters.
 const DESCRIPTION: &str = "\
 Requests and monitors planned failovers of MySQL groups,
@@ -72,11 +66,9 @@ pub(crate) fn pack_plugin(workspace: &Workspace, binaries: &Binaries, out: &Path
     let root = out.join("root");
     files::remove_all(&root)?;
     binaries.install(&PLUGIN_PROGRAMS, &root)?;
-    for (name, script) in [(COMPLETION, COMPLETION_SCRIPT), (PLACEHOLDER, PLACEHOLDER_SCRIPT)] {
-        let path = root.join(name);
-        artifact::write(&path, script)?;
-        artifact::set_mode(&path, 0o755)?;
-    }
+    let completion = root.join(COMPLETION);
+    artifact::write(&completion, COMPLETION_SCRIPT)?;
+    artifact::set_mode(&completion, 0o755)?;
     artifact::copy(&workspace.path("LICENSE"), &root.join("LICENSE"))?;
     let archive = out.join(archive_name(Platform::HOST));
     pack(&root, &archive)?;

@@ -7,12 +7,8 @@ use std::process::Command;
 use serde_json::Value;
 
 const PLUGIN: &str = "kubectl-bloodraven";
-/// The files that the install guide of any release extracts by name.
-const MEMBERS: [&str; 3] = [
-    "./kubectl-bloodraven",
-    "./kubectl-bloodraven-mysql",
-    "./kubectl_complete-bloodraven",
-];
+/// The files that the install guide extracts by name.
+const MEMBERS: [&str; 2] = ["./kubectl-bloodraven", "./kubectl_complete-bloodraven"];
 const URL: &str = "https://example.com/kubectl-bloodraven.tar.gz";
 
 /// Runs a command to completion and returns its standard output.

@@ -455,20 +455,10 @@ impl<'a> ComposeGroup<'a> {
     }
 }
 
-/// Whether the group reports that it is ready. The first release did not report readiness.
+/// Whether the group reports that it is ready.
 pub fn is_ready(group: &Group) -> bool {
     let mut conditions = group.status.conditions.iter();
-    match conditions.find(|condition| condition.kind == READY_CONDITION) {
-        Some(ready) => ready.status == "True",
-        None => {
-            let (primary, replicas): (Vec<_>, Vec<_>) = group
-                .status
-                .sites
-                .iter()
-                .partition(|site| site.state == SiteState::Writable);
-            primary.len() == 1 && !replicas.is_empty() && replicas.iter().all(|site| is_replicating(group, &site.name))
-        }
-    }
+    conditions.any(|condition| condition.kind == READY_CONDITION && condition.status == "True")
 }
 
 fn is_replicating(group: &Group, name: &str) -> bool {

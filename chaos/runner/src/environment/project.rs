@@ -400,22 +400,10 @@ pub fn tools_image(image: &str) -> String {
 /// build's guard.
 fn find_tools_image(image: &str) -> anyhow::Result<String> {
     let tools = tools_image(image);
-    if docker(["image", "inspect", &tools]).is_ok() {
-        return Ok(tools);
-    }
-    // Images before version 0.2.0 contain the tools themselves.
-    docker([
-        "run",
-        "--rm",
-        "--network=none",
-        image,
-        "bloodraven-compose",
-        "--version",
-    ])
-    .with_context(|| {
+    docker(["image", "inspect", &tools]).with_context(|| {
         format!("{tools} is missing; build it with `cargo xtask images --tag {image}` in a checkout of that version")
     })?;
-    Ok(image.to_owned())
+    Ok(tools)
 }
 
 /// Builds a command from an executable and its arguments.

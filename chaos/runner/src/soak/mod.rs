@@ -24,7 +24,6 @@ mod workload;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_stack::Component;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Soak;
 use tokio::signal::unix::{SignalKind, signal};
@@ -108,9 +107,7 @@ async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) ->
         }
         let plan = Plan::generate(options.seed, number);
         println!("\n== seed {}, episode {number} ==\n{plan}", options.seed);
-        // An earlier release may have no archiver.
-        let archives =
-            number.is_multiple_of(ARCHIVE_INTERVAL) && product.binary_dir.join(Component::Backup.name()).exists();
+        let archives = number.is_multiple_of(ARCHIVE_INTERVAL);
         let bed = prepare(product, &plan, archives, reusable.take().filter(|_| !archives)).await?;
         // Only this episode's versions of the status are kept if it fails.
         bed.group.take_history();

@@ -78,12 +78,9 @@ impl Testbed {
             .with_network()
             .with_api_faults()
             .with_own_users()
+            .with_proxies(1)
             .with_spec("durability", json!(plan.durability))
             .with_spec("plannedFailover", limits);
-        // An earlier release may have no proxy.
-        if product.binary_dir.join(Component::Proxy.name()).exists() {
-            options = options.with_proxies(1);
-        }
         if archives {
             options = options.with_backup(Storage::S3);
         }

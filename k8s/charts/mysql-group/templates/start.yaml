@@ -63,13 +63,16 @@ plugin_load_add = semisync_source.so;semisync_replica.so;mysql_clone.so
     authority = "/etc/bloodraven/sidecar/ca.crt"
     state-dir = "/var/lib/bloodraven"
 {{- end }}
-{{- define "mysql-group.allFiles" }}
-  {{- include "mysql-group.sharedFiles" . }}
-  {{- range .Values.sites }}
-  {{- include "mysql-group.siteFiles" (dict "root" $ "site" .) }}
-  {{- end }}
-{{- end }}
+{{- /* A pod of release 0.3.0 or earlier reads the ConfigMap mysql-<group> at each start, and an upgrade deletes it. */ -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
+{{- range .Values.sites -}}
+{{- $pod := printf "%s-%s-0" $fullname .name -}}
+{{- range dig "spec" "volumes" (list) (lookup "v1" "Pod" $.Release.Namespace $pod) -}}
+{{- if and (eq .name "start") (eq ((.configMap).name | toString) $fullname) -}}
+{{- fail (printf "the pod %s is of release 0.3.0 or earlier, and could not restart after this upgrade; nothing was changed. First upgrade to 0.4.0, and run: kubectl bloodraven rollout %s" $pod (include "mysql-group.group" $)) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 # A pod copies these files once, so an upgrade does not change what its containers restart with.
 apiVersion: v1
 kind: ConfigMap
@@ -77,32 +80,7 @@ metadata:
   name: "servers-{{ include "mysql-group.group" . }}"
   labels: {{- include "mysql-group.labels" . | nindent 4 }}
 data:
-  {{- include "mysql-group.allFiles" . }}
-{{- /*
-The pods of release 0.3.0 and earlier read the ConfigMap mysql-<group> at each start, so it keeps its content until they are
-replaced. Argo CD cannot look for them, and would prune it, so it is also rendered for an installation with existing Secrets.
-*/}}
-{{- $isMounted := false }}
-{{- range .Values.sites }}
-{{- range dig "spec" "volumes" (list) (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%s-0" $fullname .name)) }}
-{{- if eq ((.configMap).name | toString) $fullname }}{{ $isMounted = true }}{{ end }}
-{{- end }}
-{{- end }}
-{{- if or $isMounted (and .Release.IsInstall (.Values.accounts).existingSecret) }}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $fullname | quote }}
-  labels: {{- include "mysql-group.labels" . | nindent 4 }}
-data:
-  {{- with (lookup "v1" "ConfigMap" .Release.Namespace $fullname).data }}
-  {{- range $name, $content := . }}
-  {{ $name | quote }}: {{ $content | toJson }}
+  {{- include "mysql-group.sharedFiles" . }}
+  {{- range .Values.sites }}
+  {{- include "mysql-group.siteFiles" (dict "root" $ "site" .) }}
   {{- end }}
-  {{- else }}
-  {{- include "mysql-group.allFiles" . }}
-  my.cnf: |
-    {{- include "mysql-group.optionFile" . | nindent 4 }}
-  {{- end }}
-{{- end }}

@@ -20,9 +20,9 @@ struct Fixture {
 }
 
 impl Fixture {
-    async fn start(hint: &str, permissions: String) -> Self {
+    async fn start(hint: &str) -> Self {
         let options_of_lab = LabOptions {
-            nats_authorization: Some(permissions),
+            nats_authorization: Some(nats_permissions()),
             ..LabOptions::for_test(hint)
         };
         let lab = lab_with(options_of_lab).await;
@@ -86,7 +86,7 @@ async fn next(subscriber: &mut async_nats::Subscriber) -> async_nats::Message {
 /// `subscribe`, `stream ls`, `stream subjects`, `stream get` and the consumer reports work for the read-only user.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nats_cli_can_inspect_the_stream() {
-    let fixture = Fixture::start("nats-cli", nats_permissions()).await;
+    let fixture = Fixture::start("nats-cli").await;
     let (cli, first_page) = (&fixture.cli, || json!({ "offset": 0 }));
     fixture.send_command().await;
 
@@ -130,7 +130,7 @@ async fn the_nats_cli_can_inspect_the_stream() {
 /// The read-only user's requests to create a consumer, to change a controller's, or to remove a message, are refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reader_is_refused_changes_to_a_controllers_consumer() {
-    let fixture = Fixture::start("nats-reader", nats_permissions()).await;
+    let fixture = Fixture::start("nats-reader").await;
     let before = fixture.consumer(CONTROLLER).await["config"].clone();
     assert_eq!(before["name"], CONTROLLER);
     let mut config = before.clone();
@@ -170,7 +170,7 @@ async fn the_reader_is_refused_changes_to_a_controllers_consumer() {
 /// passes for a controller's.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redirected_reply_is_harmless() {
-    let fixture = Fixture::start("nats-replies", nats_permissions()).await;
+    let fixture = Fixture::start("nats-replies").await;
     fixture.send_command().await;
     let state = async || {
         let stream = fixture.request(&format!("STREAM.INFO.{STREAM}"), Value::Null).await;
@@ -206,17 +206,5 @@ async fn a_redirected_reply_is_harmless() {
             }
         }
     }
-    assert_eq!(fixture.read_history().await.len(), 1);
-}
-
-/// `runs` also works on servers that still have the permissions of release 0.3.0, which allow only a consumer.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_run_is_read_with_the_earlier_permissions() {
-    let consumers = ["CREATE.{}", "INFO.{}.*", "DELETE.{}.*", "MSG.NEXT.{}.*"]
-        .map(|request| format!("\"$JS.API.CONSUMER.{}\"", request.replace("{}", STREAM)));
-    let earlier = nats_permissions().replace(&format!("\"$JS.API.STREAM.MSG.GET.{STREAM}\""), &consumers.join("\n"));
-    assert_ne!(earlier, nats_permissions());
-    let fixture = Fixture::start("nats-earlier", earlier).await;
-    fixture.send_command().await;
     assert_eq!(fixture.read_history().await.len(), 1);
 }

@@ -28,11 +28,8 @@ use crate::config::{LogConfig, LogFormat};
 /// server name, as PHP does. The configured filter takes precedence.
 const QUIET_CLIENTS_FILTER: &str = "kube_client::client::builder=off,rustls::msgs::handshake=error";
 
-/// Log targets of earlier releases, and their current names. Filters that use the old names still work.
-const RENAMED_LOG_TARGETS: [(&str, &str); 12] = [
-    ("bloodraven_sidecars", "bloodraven_sidecar_api"),
-    ("bloodraven_worker", "bloodraven_runtime"),
-    ("bloodraven_executor", "bloodraven_controllers"),
+/// The log target that is named after each component, and the modules with that component's logic.
+const COMPONENT_LOG_TARGETS: [(&str, &str); 10] = [
     ("bloodraven_admission", "bloodraven_controllers::admission"),
     (
         "bloodraven_dragonfly_promoter",
@@ -48,6 +45,7 @@ const RENAMED_LOG_TARGETS: [(&str, &str); 12] = [
         "bloodraven_topology_manager",
         "bloodraven_controllers::topology_manager",
     ),
+    ("bloodraven_topology_manager", "bloodraven_controllers::replica"),
 ];
 
 /// Why logging could not be set up.
@@ -76,12 +74,9 @@ const PANIC_EXIT_CODE: i32 = 70;
 ///
 /// [`TelemetryError`] if the filter is invalid or logging was already initialized.
 pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
-    let directives = translate_renamed_targets(&config.filter) + &config.filter;
+    let directives = translate_component_targets(&config.filter) + &config.filter;
     let filter = EnvFilter::builder()
-        .parse(format!(
-            "{QUIET_CLIENTS_FILTER},{}{directives}",
-            translate_moved_modules(&directives)
-        ))
+        .parse(format!("{QUIET_CLIENTS_FILTER},{directives}"))
         .map_err(|source| TelemetryError::Filter {
             filter: config.filter.clone(),
             source,
@@ -107,39 +102,16 @@ pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
     Ok(())
 }
 
-/// Repeats each directive for the modules that have moved out of its target, each followed by a comma.
-fn translate_moved_modules(filter: &str) -> String {
-    let manager = "bloodraven_controllers::topology_manager";
-    let mut added = String::new();
-    for tail in filter
-        .split(',')
-        .filter_map(|directive| directive.trim().strip_prefix(manager))
-    {
-        let (module, rest) = tail.split_at(tail.find(['=', '[']).unwrap_or(tail.len()));
-        let places = match module.split("::").nth(1) {
-            None | Some("converge" | "semi_sync") => vec!["bloodraven_controllers::replica".to_owned()],
-            Some("group") => vec![format!("{manager}::observe::topology")],
-            Some("site") => vec![
-                format!("{manager}::observe::probes"),
-                format!("{manager}::repair::replicas"),
-            ],
-            Some(_) => Vec::from(["observe", "repair", "commands"].map(|job| format!("{manager}::{job}{module}"))),
-        };
-        added.extend(places.iter().map(|place| format!("{place}{rest},")));
-    }
-    added
-}
-
-/// Rewrites the directives that name a moved crate to its current module, each followed by a comma.
-fn translate_renamed_targets(filter: &str) -> String {
+/// Repeats each directive that names a component for the modules with its logic, each followed by a comma.
+fn translate_component_targets(filter: &str) -> String {
     let directives = filter.split(',').map(str::trim);
-    let moved = directives.filter_map(|directive| {
+    let added = directives.flat_map(|directive| {
         let end = directive.find([':', '=', '[']).unwrap_or(directive.len());
         let (name, rest) = directive.split_at(end);
-        let (_, place) = RENAMED_LOG_TARGETS.iter().find(|(old, _)| *old == name)?;
-        Some(format!("{place}{rest},"))
+        let targets = COMPONENT_LOG_TARGETS.iter().filter(move |(target, _)| *target == name);
+        targets.map(move |(_, module)| format!("{module}{rest},"))
     });
-    moved.collect()
+    added.collect()
 }
 
 /// Logs a panic as a normal line, so that it does not break the JSON stream, and exits immediately. Every component
@@ -168,38 +140,16 @@ fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{translate_moved_modules, translate_renamed_targets};
-
-    /// A directive for the topology manager, or for one of its modules in an earlier release, still selects the same messages.
-    #[test]
-    fn a_filter_follows_moved_modules() {
-        for (old, new) in [
-            ("", "replica"),
-            ("::converge::repoint", "replica"),
-            ("::group", "topology_manager::observe::topology"),
-            ("::end_lease::start", "topology_manager::commands::end_lease::start"),
-        ] {
-            let added = translate_moved_modules(&translate_renamed_targets(&format!(
-                "bloodraven_topology_manager{old}=debug"
-            )));
-            assert!(
-                added.contains(&format!("bloodraven_controllers::{new}=debug,")),
-                "{added}"
-            );
-        }
-        assert_eq!(translate_moved_modules("info,bloodraven_fencer=debug"), "");
-    }
+    use super::translate_component_targets;
 
     /// A directive for a component also applies to its logic in the controllers crate. Other directives are not
     /// rewritten.
     #[test]
     fn a_component_filter_applies_to_its_steps() {
         assert_eq!(
-            translate_renamed_targets(
-                "warn, bloodraven_fencer=debug,bloodraven_executor,kube=off,bloodraven_topology_manager::group=info"
-            ),
-            "bloodraven_controllers::fencer=debug,bloodraven_controllers,bloodraven_controllers::topology_manager::group=info,"
+            translate_component_targets("warn, bloodraven_fencer=debug,kube=off,bloodraven_topology_manager=info"),
+            "bloodraven_controllers::fencer=debug,bloodraven_controllers::topology_manager=info,bloodraven_controllers::replica=info,"
         );
-        assert_eq!(translate_renamed_targets("info"), "");
+        assert_eq!(translate_component_targets("info"), "");
     }
 }

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::objects::ApiServer;
 use crate::pods::{TWO_SITES, render_objects, render_pods};
@@ -64,19 +64,12 @@ fn a_pod_copies_its_files_once() {
     }
 }
 
-/// An upgrade leaves the ConfigMap of an earlier release unchanged while a pod mounts it, and deletes it afterwards.
+/// An upgrade is refused while a pod of release 0.3.0 needs the ConfigMap that the upgrade would delete.
 #[tokio::test]
-async fn the_pods_of_an_earlier_release_keep_their_files() {
+async fn a_pod_of_an_unsupported_release_blocks_the_upgrade() {
     let server = ApiServer::up("earlier-files", Some(charts().join("../crds"))).await;
-    let data = json!({ "my.cnf": "[mysqld]\nsql_mode = 'ANSI'\n", "start.sh": "exec \"$@\"" });
-    let earlier = server.lab.dir().join("earlier");
-    crate::caches::copy(&charts().join("mysql-group"), &earlier);
-    let config_map =
-        json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "mysql-orders" }, "data": data });
-    std::fs::write(earlier.join("templates/earlier.yaml"), config_map.to_string()).unwrap();
-    server
-        .install("orders", [earlier.to_str().unwrap(), "shop"], &[])
-        .unwrap();
+    let install = || server.install("orders", ["mysql-group", "shop"], &[]);
+    install().unwrap();
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -88,21 +81,13 @@ async fn the_pods_of_an_earlier_release_keep_their_files() {
         },
     });
     server.apply(&pod.to_string(), &[]);
-    let upgrade = || {
-        server.install("orders", ["mysql-group", "shop"], &[TYPO]).unwrap();
-        server.kubectl(&[
-            "-n=shop",
-            "get",
-            "configmap/mysql-orders",
-            "--ignore-not-found",
-            "-o=jsonpath={.data}",
-        ])
-    };
-    for _ in 0..2 {
-        assert_eq!(serde_json::from_str::<Value>(&upgrade()).unwrap(), data);
-    }
+    let error = install().unwrap_err();
+    assert!(
+        error.contains("mysql-orders-pdx-0") && error.contains("upgrade to 0.4.0"),
+        "{error}"
+    );
     server.kubectl(&["-n=shop", "delete", "pod/mysql-orders-pdx-0"]);
-    assert_eq!(upgrade(), "");
+    install().unwrap();
     server.lab.down().unwrap();
 }
 

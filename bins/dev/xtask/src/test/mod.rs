@@ -29,9 +29,6 @@ use crate::prepare::{Build, Prerequisites, prepare};
 pub(crate) use level::{Count, Selection};
 use level::{LEVELS, title};
 
-/// Setting this variable to 1 is equivalent to `--all`, for compatibility with the first release.
-const ALL_VARIABLE: &str = "BLOODRAVEN_KILL_FULL";
-
 /// Runs the levels and prints a summary. Fails if a test failed or a level could not run.
 pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
     if options.json {
@@ -74,8 +71,7 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         .filter(|level| options.level.is_empty() || options.level.contains(level))
         .collect();
     let on_servers = levels.contains(&Level::Lab);
-    let all = options.all || std::env::var_os(ALL_VARIABLE).is_some_and(|value| value == "1");
-    let long = if all {
+    let long = if options.all {
         LongTests::All
     } else {
         options.part.map_or(LongTests::None, LongTests::Part)

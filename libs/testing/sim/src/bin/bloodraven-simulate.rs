@@ -24,7 +24,7 @@ struct Options {
     #[arg(long, default_value = "2000", value_parser = parse_seeds)]
     seeds: Seeds,
     /// Kind of scenario: planned, lease, semi-sync, cache, service, restore or standby. Default: every kind, or planned with --seed.
-    #[arg(long, alias = "plot", value_parser = parse_scenario_kind)]
+    #[arg(long, value_parser = parse_scenario_kind)]
     kind: Option<ScenarioKind>,
     /// Run only this seed and print its script and result.
     #[arg(long)]
@@ -33,7 +33,7 @@ struct Options {
     #[arg(long, requires = "seed")]
     trace: bool,
     /// With --trace: also print every server probe and client transaction.
-    #[arg(long, alias = "whole", requires = "trace")]
+    #[arg(long, requires = "trace")]
     verbose: bool,
     /// With --trace: wait for Enter after each event.
     #[arg(long, requires = "trace")]
@@ -42,7 +42,7 @@ struct Options {
     #[arg(long, requires = "seed", value_parser = parse_numbers)]
     only: Option<Numbers>,
     /// With --seed: disable random bus and API faults, so that only the scripted disturbances occur.
-    #[arg(long, alias = "calm", requires = "seed")]
+    #[arg(long, requires = "seed")]
     no_random_faults: bool,
     /// Before the seeds, run each mutant (a deliberate bug) until it is detected. Implied by --json.
     #[arg(long)]
@@ -51,7 +51,7 @@ struct Options {
     #[arg(long, default_value_t = 20_000)]
     mutant_seeds: u64,
     /// Shard of the mutants to run. For example, 3/10 is the third of ten shards.
-    #[arg(long, alias = "mutant-part", default_value = "all", value_parser = parse_shard)]
+    #[arg(long, default_value = "all", value_parser = parse_shard)]
     mutant_shard: Shard,
     /// With --seed: enable this mutant. Otherwise like --mutants, for this mutant only.
     #[arg(long, conflicts_with = "mutant_shard", value_parser = parse_mutant)]
@@ -323,19 +323,6 @@ mod tests {
                 "{wrong}"
             );
         }
-    }
-
-    /// The hidden aliases set the same options as the documented flags.
-    #[test]
-    fn aliases_are_accepted() {
-        let parse = |flags: &str| {
-            let line = format!("sim --seed 1 --trace {flags}");
-            format!("{:?}", Options::try_parse_from(line.split(' ')).unwrap())
-        };
-        assert_eq!(
-            parse("--plot lease --whole --calm --mutant-part 3/10"),
-            parse("--kind lease --verbose --no-random-faults --mutant-shard 3/10")
-        );
     }
 
     /// The summary keeps the keys that its consumers expect, and a seed that ran under two kinds counts once.
