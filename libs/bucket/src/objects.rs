@@ -75,7 +75,7 @@ impl Bucket {
     }
 
     /// False once the store has shown that it keeps each version of an object, or refuses to replace one.
-    pub fn replaces_objects(&self) -> bool {
+    fn replaces_objects(&self) -> bool {
         !self.detected.is_versioned.load(Ordering::Relaxed) && !self.detected.is_immutable.load(Ordering::Relaxed)
     }
 

@@ -323,9 +323,7 @@ impl Session<'_> {
             next.complete_to = Some(sample.time).filter(|_| sample.is_writable).or(next.complete_to);
         }
         // Of two copies of one entry, readers take that with the later time, and the primary's clock can be set back.
-        // Release 0.3.0 reads only a replaced copy, so its restore would take an idle group's archive for abandoned.
-        let is_copy_missed = next.complete_to < self.head.complete_to || !bucket.replaces_objects();
-        if next.number == self.head.number && next != self.head && is_copy_missed {
+        if next.number == self.head.number && next.complete_to < self.head.complete_to {
             next = next.successor();
         }
         if next.number > self.head.number {
