@@ -81,9 +81,27 @@ spec:
             - {name: data, mountPath: /var/lib/bloodraven, subPath: .bloodraven-sidecar}
             - {name: fence, mountPath: /etc/fence, readOnly: true}
             - {name: sidecar-certificate, mountPath: /etc/sidecar, readOnly: true}
+        # Provides the library that keeps a shutdown from confirming commits that no replica has received.
+        - name: bloodraven-shutdown-library
+          image: bloodraven:0.4.0
+          command: [/usr/bin/bloodraven-sidecar, install-shutdown-library, /var/run/mysqld]
+          securityContext:
+            runAsUser: 999
+            runAsGroup: 999
+            runAsNonRoot: true
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
+          volumeMounts:
+            - {name: mysql-run, mountPath: /var/run/mysqld}
       containers:
         # Your MySQL container, matched by name. It shares its socket and PID file with the sidecar.
         - name: mysql
+          env:
+            # If you already preload a library, such as an allocator, add it after a space.
+            - {name: LD_PRELOAD, value: /var/run/mysqld/libbloodraven_shutdown.so}
+            - {name: BLOODRAVEN_SHUTDOWN_PASSWORD_FILE, value: /etc/fence/password}
           # Delays the shutdown until the primary has moved. This replaces any preStop command that you have.
           lifecycle:
             preStop:

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bloodraven_prerequisites::{
     BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_clock_skew,
-    check_server_certificates, find_needs, judge_group, without_repeated_problems, worst_severity,
+    check_server_certificates, check_shutdown_libraries, find_needs, judge_group, without_repeated_problems,
+    worst_severity,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
@@ -97,6 +98,7 @@ async fn check_servers(
     };
     let mut found = sites.unread.clone();
     found.extend(find_needs(&survey).into_iter().map(|need| need.finding));
+    found.extend(check_shutdown_libraries(&survey));
     found.extend(check_clock_skew(&sites.clocks));
     found.extend(check_server_certificates(&sites.facts, clock::now()));
     Ok(found)

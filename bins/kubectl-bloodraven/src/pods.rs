@@ -146,8 +146,9 @@ impl Pod {
         let is_sidecar = |container: &&Value| {
             let words = items(container, "/command").chain(items(container, "/args"));
             let mut words = words.filter_map(Value::as_str);
-            // The other containers of an encrypted server run the same program to build its keyring.
-            words.any(|word| word.ends_with("bloodraven-sidecar")) && words.next() != Some("keyring")
+            // Other containers run the same program to build the server's keyring, and to install its library.
+            words.any(|word| word.ends_with("bloodraven-sidecar"))
+                && !matches!(words.next(), Some("keyring" | "install-shutdown-library"))
         };
         self.containers().find(is_sidecar)?.get("name")?.as_str()
     }

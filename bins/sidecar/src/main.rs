@@ -18,6 +18,7 @@ mod rewind;
 mod roles;
 mod saved_tails;
 mod shutdown;
+mod shutdown_library;
 mod shutdown_watch;
 
 use std::process::ExitCode;
@@ -27,8 +28,10 @@ use bloodraven_service::{BoxError, Context};
 use crate::config::SidecarConfig;
 
 fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|word| word == "keyring") {
-        return keyring::run(std::env::args_os().skip(1));
+    match std::env::args_os().nth(1).as_ref().and_then(|word| word.to_str()) {
+        Some("keyring") => return keyring::run(std::env::args_os().skip(1)),
+        Some("install-shutdown-library") => return shutdown_library::run(std::env::args_os().skip(1)),
+        Some(_) | None => {}
     }
     bloodraven_service::Service::new(
         "sidecar",

@@ -170,9 +170,13 @@ impl LocalDatabase for LocalServer {
 
     async fn hold_guard_lock(&self, wait_timeout_seconds: u32) -> Result<bool, LocalError> {
         const ACQUIRE_GUARD_LOCK: &str = "SELECT GET_LOCK('bloodraven.lease', 0)";
+        // With this lock, `doctor` needs only its connection to the server to find the library.
+        const LIBRARY_LOCK: &str = "bloodraven.shutdown_library";
+        let has_library = self.has_shutdown_library();
         let text = format!(
             "SET SESSION wait_timeout = {wait_timeout_seconds}; \
-             SELECT IF(IS_USED_LOCK('{GUARD_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{GUARD_LOCK}', 0)) AS held"
+             SELECT IF(IS_USED_LOCK('{GUARD_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{GUARD_LOCK}', 0)) AS held, \
+             IF({has_library} AND IS_FREE_LOCK('{LIBRARY_LOCK}'), GET_LOCK('{LIBRARY_LOCK}', 0), 0)"
         );
         let answer = self
             .run(&self.guard, &text, ACQUIRE_GUARD_LOCK, self.options.probe_timeout)

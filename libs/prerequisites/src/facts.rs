@@ -34,6 +34,8 @@ pub struct Server {
     pub has_sidecar: bool,
     /// The sidecar's client host, as the server sees it.
     pub sidecar_from: Option<String>,
+    /// Whether the sidecar has found the shutdown library in the server.
+    pub has_shutdown_library: bool,
     /// The guard's event.
     pub guard: Option<Guard>,
     /// Whether the guard is currently running.
@@ -142,6 +144,7 @@ pub fn fact_queries(users: &[&str]) -> String {
         "SHOW REPLICAS".to_owned(),
         "SELECT @@GLOBAL.gtid_executed AS executed, IS_USED_LOCK('bloodraven.lease') IS NOT NULL AS sidecar, \
          (SELECT host FROM information_schema.processlist WHERE id = IS_USED_LOCK('bloodraven.lease')) AS sidecar_from, \
+         IS_USED_LOCK('bloodraven.shutdown_library') IS NOT NULL AS shutdown_library, \
          IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS watches, EXISTS (SELECT 1 FROM information_schema.tables \
          WHERE table_type = 'BASE TABLE' AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) \
          AS has_data, (SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED' AND event_schema <> 'bloodraven') AS events"
@@ -207,6 +210,7 @@ impl Server {
             settings,
             has_sidecar: column_text(state, "sidecar") == "1",
             sidecar_from: Some(without_port(&column_text(state, "sidecar_from"))).filter(|from| !from.is_empty()),
+            has_shutdown_library: column_text(state, "shutdown_library") == "1",
             guard_watches: column_text(state, "watches") == "1",
             has_data: column_text(state, "has_data") == "1",
             enabled_events: column_text(state, "events").parse().unwrap_or(0),

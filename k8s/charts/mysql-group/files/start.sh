@@ -153,7 +153,12 @@ fi
 # mysqld runs the init file before it accepts connections, and stays read-only for all other sessions.
 [ $# -gt 0 ] && [ -e "$zones" ] || print_time_zone_sql > "$zones"
 cat "$zones" >> "$first"
-[ $# -eq 0 ] || exec "$@"
+if [ $# -gt 0 ]; then
+    # Keeps a shutdown from confirming commits that no replica has. mysql.extraEnv may preload another library, such as an allocator.
+    export LD_PRELOAD="/etc/mysql-start/libbloodraven_shutdown.so${LD_PRELOAD:+ $LD_PRELOAD}"
+    export BLOODRAVEN_SHUTDOWN_PASSWORD_FILE=/etc/mysql-accounts/fence-password
+    exec "$@"
+fi
 
 if [ -d "$data/mysql" ] && [ ! -e "$data/.unfinished" ]; then
     exit 0

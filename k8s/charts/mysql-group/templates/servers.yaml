@@ -130,6 +130,19 @@ spec:
           # immediately.
           restartPolicy: Always
         {{- end }}
+        - name: shutdown-library
+          image: {{ include "mysql-group.image" (dict "image" $.Values.sidecar.image "tag" $.Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ $.Values.sidecar.image.pullPolicy | quote }}
+          command: [/usr/bin/bloodraven-sidecar, install-shutdown-library, /etc/mysql-start]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{- toYaml $.Values.sidecar.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: start, mountPath: /etc/mysql-start}
       containers:
         - name: mysql
           image: {{ $image | quote }}

@@ -28,6 +28,9 @@ const MAX_SMALL_EVENT_BYTES: u64 = 4096;
 /// `LOG_EVENT_BINLOG_IN_USE_F`, which the server clears in the first event when it closes the file.
 const IN_USE: u16 = 1;
 
+/// The file next to the logs in which the shutdown library records when it has disconnected the clients.
+const DISCONNECTIONS: &str = ".bloodraven-disconnections";
+
 /// Event types.
 const QUERY: u8 = 2;
 const STOP: u8 = 3;
@@ -57,7 +60,8 @@ pub struct Tail {
     pub last_commit: Option<Timestamp>,
     /// The last start of the server before that, unless the history has a later transaction.
     pub last_start: Option<Timestamp>,
-    /// The time of a clean shutdown during which some of them may have been in progress.
+    /// The time of a clean shutdown during which some of them may have been in progress, unless the shutdown library had
+    /// disconnected their clients.
     pub shutdown: Option<Timestamp>,
     /// Absent unless crash recovery could roll all of them back.
     pub cut: Option<Cut>,
@@ -89,6 +93,12 @@ pub struct LogFiles {
 }
 
 impl LogFiles {
+    /// Unix times. Without the file, every shutdown counts as unprotected.
+    fn read_disconnections(&self) -> Vec<u32> {
+        let text = std::fs::read_to_string(self.index.with_file_name(DISCONNECTIONS)).unwrap_or_default();
+        text.lines().flat_map(str::parse).collect()
+    }
+
     /// Whether the last log was not closed. That means a crash, unless the server is running.
     ///
     /// # Errors
@@ -143,10 +153,11 @@ impl Tail {
             keyring: logs.keyring.clone(),
             ..Self::default()
         };
+        let disconnections = logs.read_disconnections();
         for (age, path) in list_logs(&logs.index)?.into_iter().rev().enumerate() {
             let mut log = Log::open(&path, logs)?;
             let format = MAGIC.len() as u64..log.event.end;
-            let found = tail.scan(&mut log, history)?;
+            let found = tail.scan(&mut log, history, &disconnections)?;
             if let Some(offset) = found.start {
                 let file = log.reader.get_ref().get_ref();
                 tail.is_encrypted |= file.offset() > 0;
@@ -196,7 +207,7 @@ impl Tail {
         Ok(())
     }
 
-    fn scan(&mut self, log: &mut Log, history: &GtidSet) -> Result<Scan, TailError> {
+    fn scan(&mut self, log: &mut Log, history: &GtidSet, disconnections: &[u32]) -> Result<Scan, TailError> {
         let (mut found, mut has_rows) = (Scan::default(), false);
         while let Some(header) = log.next_event(found.start.is_some())? {
             if header.kind == GTID || header.kind == TAGGED_GTID {
@@ -217,7 +228,9 @@ impl Tail {
             } else if ROW_TRANSACTION_EVENTS.contains(&header.kind) {
                 has_rows = true;
             } else if found.start.is_some() {
-                if header.kind == STOP {
+                // Each start of the server opens a new log, so a time within this one belongs to this shutdown.
+                let is_this_shutdown = |time: &u32| log.creation_time < *time && *time <= header.time;
+                if header.kind == STOP && !disconnections.iter().any(is_this_shutdown) {
                     self.shutdown = Some(Timestamp::from_unix_seconds(header.time.into()));
                 }
                 let text = if header.kind == QUERY {
@@ -270,6 +283,7 @@ struct Log {
     size: u64,
     /// The position of the last complete event that was read.
     event: Range<u64>,
+    creation_time: u32,
     is_in_use: bool,
     has_checksums: bool,
     format: FormatDescriptionEvent<'static>,
@@ -283,6 +297,7 @@ impl Log {
             size: file.size()?,
             reader: BufReader::new(file).take(start),
             event: 0..start,
+            creation_time: 0,
             is_in_use: false,
             has_checksums: false,
             format: FormatDescriptionEvent::new(BinlogVersion::Version4),
@@ -293,7 +308,8 @@ impl Log {
                 .filter(|header| header.kind == FORMAT_DESCRIPTION),
             _ => None,
         };
-        log.is_in_use = format.ok_or(TailError::Unsupported("has no valid header"))?.flags & IN_USE != 0;
+        let header = format.ok_or(TailError::Unsupported("has no valid header"))?;
+        (log.creation_time, log.is_in_use) = (header.time, header.flags & IN_USE != 0);
         let event = log.read_whole_event()?;
         let format = contain_library_panic(|| event.read_event::<FormatDescriptionEvent<'_>>())?;
         log.format = format.into_owned().with_footer(event.footer());

@@ -1,5 +1,6 @@
-//! Tells a shutdown of a server that accepts writes from a crash, and from a shutdown after a fence.
+//! Tells a shutdown of a server that accepts writes from a crash, and from a shutdown after a fence or with the shutdown library.
 
+use std::path::Path;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ const MAX_KILL_DURATION: Duration = Duration::from_millis(50);
 /// What the latest requests have shown about applications' writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum WriteState {
+    /// They are refused, or the shutdown library disconnects their clients in time.
     #[default]
     Refused,
     Accepted,
@@ -44,7 +46,7 @@ impl LocalServer {
 
     /// A server whose socket was deleted keeps responding, and must not count as shutting down again and again.
     pub(super) fn record_probe(&self, probe: &LocalProbe) {
-        let accepts = probe.writable && !probe.offline_mode;
+        let accepts = probe.writable && !probe.offline_mode && !self.has_shutdown_library();
         if !accepts || self.has_removed_socket() != Some(true) {
             self.record_accepts_writes(accepts);
         }
@@ -60,6 +62,15 @@ impl LocalServer {
             WriteState::ShutDown => WriteState::ShutDown,
             WriteState::Refused | WriteState::Accepted | WriteState::Interrupted(_) => WriteState::Refused,
         };
+    }
+
+    /// The library creates a file after the socket, so an older file is that of an earlier process. Always false over TCP.
+    pub(super) fn has_shutdown_library(&self) -> bool {
+        let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+        self.options.socket.as_ref().is_some_and(|socket| {
+            let mark = modified(&socket.with_added_extension("protected"));
+            modified(socket).is_some_and(|bound| mark >= Some(bound))
+        })
     }
 
     /// A shutdown removes the socket before it ends any session, and a crash leaves it behind. `None` over TCP.

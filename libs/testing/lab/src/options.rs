@@ -117,6 +117,8 @@ pub struct LabOptions {
     pub keyrings: bool,
     /// A shell script that starts each server. Its arguments are the server's directory, its data directory, and its command.
     pub mysqld_wrapper: Option<String>,
+    /// The contents of Bloodraven's shutdown library, which every server then loads as in the chart.
+    pub shutdown_library: Option<&'static [u8]>,
     /// Additional lines for the `[mysqld]` section of every server.
     pub mysqld_config: Vec<String>,
     /// Directories whose `*.yaml` manifests are applied in this order, CRDs first. Missing directories are skipped.
@@ -167,6 +169,7 @@ impl Default for LabOptions {
             unprepared: false,
             keyrings: false,
             mysqld_wrapper: None,
+            shutdown_library: None,
             mysqld_config: Vec::new(),
             manifests: Vec::new(),
             namespace: "default".to_owned(),

@@ -29,7 +29,7 @@ pub(crate) fn plan(dir: &Path, options: &LabOptions, credentials: Credentials) -
     if options.mysql {
         mysql::write_script(dir, options)?;
         for (index, site) in options.sites.iter().enumerate() {
-            let (node, spec) = mysql::plan(dir, options, index, site, &mut ports)?;
+            let (node, spec) = mysql::plan(dir, options, index, site, &state.credentials.fence, &mut ports)?;
             state.mysql.push(node);
             state.processes.push(spec);
         }

@@ -165,6 +165,13 @@ impl StackOptions {
         self
     }
 
+    /// Starts the servers without the shutdown library, as adopted servers may be.
+    #[must_use]
+    pub const fn without_shutdown_library(mut self) -> Self {
+        self.lab.shutdown_library = None;
+        self
+    }
+
     /// Leaves rewinds and reclones to an administrator.
     #[must_use]
     pub fn with_manual_rejoin(mut self) -> Self {
@@ -216,7 +223,11 @@ impl StackOptions {
         spec.insert("durability".to_owned(), json!("SemiSync"));
         spec.insert("replication".to_owned(), json!({ "rejoin": "Automatic" }));
         Self {
-            lab: LabOptions { guarded: true, ..lab },
+            lab: LabOptions {
+                guarded: true,
+                shutdown_library: Some(bloodraven_shutdown_library::LIBRARY),
+                ..lab
+            },
             namespace: "default".to_owned(),
             group: "orders".to_owned(),
             spec,

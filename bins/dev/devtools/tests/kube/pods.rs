@@ -279,7 +279,10 @@ fn extras_reach_the_servers() {
     let pod = &render_pods("mysql-group", &[values])[0]["spec"];
     let names = |list: &Value| Vec::from_iter(list.as_array().unwrap().iter().map(|item| item["name"].clone()));
     assert_eq!(names(&pod["containers"]), ["mysql", "exporter", "logs"]);
-    assert_eq!(names(&pod["initContainers"]), ["keys", "start", "sidecar"]);
+    assert_eq!(
+        names(&pod["initContainers"]),
+        ["keys", "start", "sidecar", "shutdown-library"]
+    );
     let mysql = &pod["containers"][0];
     for (list, name) in [
         (&pod["volumes"], "keyring"),

@@ -100,6 +100,7 @@ pub(crate) const CRATES: &[(&str, Layer)] = &[
     ("bloodraven-dns", Layer::Adapter),
     ("bloodraven-kubernetes", Layer::Adapter),
     ("bloodraven-sidecar-api", Layer::Adapter),
+    ("bloodraven-shutdown-library", Layer::Adapter),
     ("bloodraven-controllers", Layer::Controllers),
     ("bloodraven-service", Layer::Service),
     ("bloodraven-runtime", Layer::Wiring),

@@ -12,7 +12,7 @@ use crate::options::{LabOptions, SiteOptions};
 use crate::ports::PortPlan;
 use crate::power;
 use crate::process::{ProcessName, ProcessSpec};
-use crate::state::MysqlNode;
+use crate::state::{Account, MysqlNode};
 
 /// Maximum length of a Unix socket path.
 const SOCKET_PATH_LENGTH: usize = 107;
@@ -23,6 +23,7 @@ pub(crate) fn plan(
     options: &LabOptions,
     index: usize,
     site: &SiteOptions,
+    fence: &Account,
     ports: &mut PortPlan,
 ) -> Result<(MysqlNode, ProcessSpec), LabError> {
     let name = ProcessName::mysql(&site.name);
@@ -61,7 +62,8 @@ pub(crate) fn plan(
     if options.keyrings {
         load_keyring(&tree, &node, &mut command).map_err(|source| LabError::io("set up a keyring in", &dir, source))?;
     }
-    let mut command = command.into_iter();
+    let preload = options.shutdown_library.map(|library| preload(library, &dir, fence));
+    let mut command = preload.transpose()?.into_iter().flatten().chain(command);
     let (program, args) = (PathBuf::from(command.next().unwrap_or_default()), command.collect());
     let text = format!(
         "{}{}\n",
@@ -84,6 +86,32 @@ pub(crate) fn plan(
         dir,
     };
     Ok((node, spec))
+}
+
+/// The words that make a command load the shutdown library.
+fn preload(library: &[u8], dir: &Path, fence: &Account) -> Result<[String; 4], LabError> {
+    let password = dir.join("fence-password");
+    files::write_private(&password, fence.password.as_bytes())?;
+    Ok([
+        "env".to_owned(),
+        format!("LD_PRELOAD={}", cache_executable("shutdown", library)?.display()),
+        format!("BLOODRAVEN_SHUTDOWN_USER={}", fence.user),
+        format!("BLOODRAVEN_SHUTDOWN_PASSWORD_FILE={}", password.display()),
+    ])
+}
+
+/// Keeps a file outside the lab's directory, because tmpfs is often mounted with `noexec`.
+fn cache_executable(name: &str, contents: &[u8]) -> Result<PathBuf, LabError> {
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(contents);
+    let path = files::cache_dir().join(format!("{name}-{hash:016x}"));
+    if !path.is_file() {
+        let draft = path.with_file_name(files::random_hex(8)?);
+        std::fs::write(&draft, contents)
+            .and_then(|()| std::fs::set_permissions(&draft, PermissionsExt::from_mode(0o755)))
+            .and_then(|()| std::fs::rename(&draft, &path))
+            .map_err(|source| LabError::io("write", &path, source))?;
+    }
+    Ok(path)
 }
 
 /// mysqld reads the manifest beside `argv[0]`, and the component its configuration in `plugin_dir`. Each server gets both
@@ -109,7 +137,7 @@ fn load_keyring(tree: &ExtractedTree, node: &MysqlNode, command: &mut Vec<String
     std::fs::write(plugins.join("component_keyring_file.cnf"), configuration.to_string())
 }
 
-/// Writes [`crate::Lab::mysqld_script`]. The lab's directory gets only a link, because tmpfs is often mounted with `noexec`.
+/// Writes [`crate::Lab::mysqld_script`].
 pub(crate) fn write_script(lab_dir: &Path, options: &LabOptions) -> Result<(), LabError> {
     let tree = ExtractedTree::of_mysql(options.series)?;
     let quote = |word: &str| format!(" '{}'", word.replace('\'', r"'\''"));
@@ -122,15 +150,7 @@ pub(crate) fn write_script(lab_dir: &Path, options: &LabOptions) -> Result<(), L
     let options = folders.lines().skip(1);
     let options: String = options.map(|line| quote(&format!("--{line}"))).collect();
     let text = format!("#!/bin/bash\nexec -a \"$0\"{command} \"$1\"{options} \"${{@:2}}\" --bind_address=127.0.0.1\n");
-    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&text);
-    let script = files::cache_dir().join(format!("mysqld-{hash:016x}"));
-    if !script.is_file() {
-        let draft = script.with_file_name(files::random_hex(8)?);
-        std::fs::write(&draft, text)
-            .and_then(|()| std::fs::set_permissions(&draft, PermissionsExt::from_mode(0o755)))
-            .and_then(|()| std::fs::rename(&draft, &script))
-            .map_err(|source| LabError::io("write", &script, source))?;
-    }
+    let script = cache_executable("mysqld", text.as_bytes())?;
     symlink(&script, script_path(lab_dir)).map_err(|source| LabError::io("link to", &script, source))
 }
 

@@ -24,9 +24,9 @@ const CONTROLLER_PRIVILEGES: &str = "REPLICATION SLAVE, REPLICATION CLIENT, PROC
      SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, CLONE_ADMIN, SHOW VIEW";
 /// Global privileges of the replication account, which inherently reads all data. Cloning needs `BACKUP_ADMIN`.
 const REPLICATION_PRIVILEGES: &str = "REPLICATION SLAVE, BACKUP_ADMIN";
-/// Global privileges of the sidecar's account. It can fence the server, and can read only the data it writes for the
-/// guard.
-const FENCE_PRIVILEGES: &str = "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN";
+/// Global privileges of the sidecar's account. It can fence the server and list its replicas, and can read only the data
+/// it writes for the guard.
+const FENCE_PRIVILEGES: &str = "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, PROCESS";
 /// The MySQL event that fences the server when no sidecar does.
 const GUARD_SQL: &str = include_str!("../../../../../bins/sidecar/guard.sql");
 /// Schema for the controllers' own objects, such as the guard event.

@@ -92,6 +92,7 @@ async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
     for setting in ["app.ord%", "sync_binlog=0"] {
         assert_eq!(report.matches(setting).count(), 1, "{report}");
     }
+    assert!(!report.contains("shutdown library"), "{report}");
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_promotion(&stack, PDX).await.map(drop)
 }
