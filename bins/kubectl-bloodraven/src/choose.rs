@@ -134,7 +134,7 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
     let warning = last_site::lacks_ackers(group, site).then(|| {
         format!(
             "commits on {site} may hang, because the status shows too few sites to acknowledge them; repair a site, or {}",
-            durability::async_advice(group)
+            durability::waiver_advice(group)
         )
     });
     Ok(Choice {
@@ -243,7 +243,7 @@ mod tests {
         let warning = |group: &Group| validate_choice(group, &"pdx".into()).unwrap().warning;
         let mut group = waiting_group("IncomparableCandidates");
         assert_eq!(warning(&group), None);
-        group.spec.durability = Durability::SemiSync;
+        group.spec.durability = Some(Durability::SemiSync);
         assert!(warning(&group).unwrap().contains(r#""durability":"Async""#));
         group.status.sites[2].state = SiteState::ReadOnly;
         assert_eq!(warning(&group), None);

@@ -67,7 +67,7 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
         bail!(
             "without {site} too few sites would acknowledge commits (spec.semiSync.waitCount is {}); repair another site, or {}",
             group.spec.semi_sync.wait_count,
-            durability::async_advice(group)
+            durability::waiver_advice(group)
         );
     }
     let mut paused = fitness::annotations::paused_sites(group);
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_pause_never_stops_commits() {
         let mut group = Fixture::idle().group();
-        group.spec.durability = Durability::SemiSync;
+        group.spec.durability = Some(Durability::SemiSync);
         for site in ["iad", "fra", "pdx"] {
             assert!(value(pause, &group, site).is_none(), "{site}");
         }

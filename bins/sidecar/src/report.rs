@@ -158,7 +158,7 @@ pub(crate) fn log_notice(notice: &Notice) {
             "the write lease has an older epoch than this sidecar has seen: the API server was restored from a backup taken before the last failover"
         ),
         Notice::RestoringSemiSync => tracing::warn!(
-            "restoring the semi-sync settings, which were changed on the server; to commit without acknowledgements, set spec.durability to Async"
+            "restoring the semi-sync settings, which were changed on the server; to commit without acknowledgements, waive the floor of spec.semiSync"
         ),
         Notice::GuardOutdated => tracing::warn!(
             "the guard inside mysqld is outdated: it cannot receive the lease deadline and fences the server as soon as this sidecar exits; install this release's guard.sql"

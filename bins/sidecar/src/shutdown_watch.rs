@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::{durability, emergency, fitness};
+use bloodraven_failover::{emergency, fitness};
 use bloodraven_mysql::LocalServer;
 use bloodraven_mysql::binlog::LogFiles;
 use bloodraven_ports::{LocalDatabase as _, LocalError};
@@ -126,8 +126,7 @@ impl ShutdownWatch {
     }
 
     fn has_new_shutdown(&self) -> bool {
-        let is_semi_sync =
-            (self.groups.borrow().as_ref()).is_some_and(|group| durability::wait_count(&group.spec).is_some());
+        let is_semi_sync = (self.groups.borrow().as_ref()).is_some_and(|group| group.spec.wait_count().is_some());
         is_semi_sync && self.server.is_stopping_unfenced()
     }
 

@@ -95,11 +95,12 @@ pub struct MysqlFailoverGroupSpec {
     /// Limits on replication lag, data loss and commit stalls.
     #[serde(default)]
     pub replication: ReplicationSpec,
-    /// When a commit is acknowledged to the client. `Async`: once the primary has it. `SemiSync`: once other sites have
-    /// also received it, so that an emergency failover loses no acknowledged write.
-    #[serde(default = "default_durability")]
-    pub durability: Durability,
-    /// Settings for `durability: SemiSync`.
+    /// When a commit is acknowledged to the client. If unset: once a replica has also received it, while there is one.
+    /// `SemiSync`: the same, but writes stop while there is none. Neither loses an acknowledged write in an automatic
+    /// failover. `Async`: once the primary has it, so an emergency failover may lose writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<Durability>,
+    /// How many sites must receive a write before it is acknowledged.
     #[serde(default)]
     pub semi_sync: SemiSyncSpec,
     /// The timeout for recloning a site from another site.
@@ -182,10 +183,6 @@ impl From<GroupSpec> for MysqlFailoverGroupSpec {
             source: spec.source,
         }
     }
-}
-
-const fn default_durability() -> Durability {
-    Durability::Async
 }
 
 const fn default_failover_cooldown() -> ConfigDuration {

@@ -173,9 +173,22 @@ pub(crate) const NODE_RULES: &[NodeRule] = &[
     },
     NodeRule {
         path: "",
-        rule: "self.durability != 'SemiSync' || self.sites.filter(site, site.role != 'ReadOnly' \
+        rule: "!has(self.durability) || self.durability != 'SemiSync' || has(self.semiSync.minWaitCount) \
+               || self.sites.filter(site, site.role != 'ReadOnly' \
                && !(has(self.retiredSites) && site.name in self.retiredSites)).size() > self.semiSync.waitCount",
         message: "semiSync.waitCount must not exceed the number of PrimaryCandidate and DisasterRecovery sites other than the primary",
+    },
+    NodeRule {
+        path: "",
+        rule: "!has(self.semiSync.minWaitCount) || has(self.durability) && self.durability == 'Async' \
+               || self.sites.filter(site, site.role != 'ReadOnly' \
+               && !(has(self.retiredSites) && site.name in self.retiredSites)).size() > self.semiSync.minWaitCount",
+        message: "semiSync.minWaitCount must not exceed the number of PrimaryCandidate and DisasterRecovery sites other than the primary",
+    },
+    NodeRule {
+        path: "semiSync",
+        rule: "!has(self.minWaitCount) || self.minWaitCount <= self.waitCount",
+        message: "minWaitCount must not exceed waitCount",
     },
     NodeRule {
         path: "",

@@ -5,7 +5,6 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{DnsUpdateSpec, SpecProblem};
 use bloodraven_types::{Group, GroupSpec, SiteRole, SiteSpec};
 
@@ -279,21 +278,31 @@ fn validate_sidecar(spec: &GroupSpec, problems: &mut Problems) {
     }
 }
 
-/// Whichever site is the primary, at least `waitCount` other sites must be able to acknowledge. Semi-synchronous
-/// replication never falls back to fewer.
+/// Whichever site is the primary, enough other sites must be able to acknowledge to meet the floor.
 fn validate_semi_sync(spec: &GroupSpec, problems: &mut Problems) {
     const FIELD: &str = "spec.semiSync.waitCount";
+    const FLOOR_FIELD: &str = "spec.semiSync.minWaitCount";
     let wait_count = spec.semi_sync.wait_count;
     if !WAIT_COUNT.contains(&wait_count) {
         problems.check_range(FIELD, wait_count, &WAIT_COUNT);
         return;
     }
+    let stated_floor = spec.semi_sync.min_wait_count;
+    if let Some(floor) = stated_floor.filter(|floor| *floor > wait_count) {
+        problems.add(
+            FLOOR_FIELD.to_owned(),
+            floor.to_string(),
+            format!("is more than {FIELD}"),
+            format!("use {wait_count} or less, or raise {FIELD}"),
+        );
+        return;
+    }
     let acknowledging = spec.sites.iter().filter(|site| site.role.may_acknowledge()).count();
     let others = u32::try_from(acknowledging).unwrap_or(u32::MAX).saturating_sub(1);
-    if spec.durability == Durability::SemiSync && wait_count > others {
+    if spec.min_wait_count() > others {
         problems.add(
-            FIELD.to_owned(),
-            wait_count.to_string(),
+            stated_floor.map_or(FIELD, |_| FLOOR_FIELD).to_owned(),
+            spec.min_wait_count().to_string(),
             format!("is more than the {others} PrimaryCandidate and DisasterRecovery sites other than the primary"),
             format!("use {others} or less, or add sites: with too few, every write would block indefinitely"),
         );

@@ -1,5 +1,15 @@
-//! Semi-synchronous durability (`spec.durability`): which sites acknowledge the primary's commits, and what their state
-//! proves after the primary is lost.
+//! The in-sync set: which sites acknowledge the primary's commits, and what their state proves after the primary is lost.
+//!
+//! Commits wait for `waitCount` acknowledgements if they can, and never for fewer than the [`floor`]. `status.semiSync`
+//! records the count `k` that is in force, and the members, which are the sites that may acknowledge. Without a count the
+//! primary is [alone](is_alone), and no site replaces it automatically.
+//!
+//! **Invariant.** Unless the primary is alone, it waits for at least `k` acknowledgements, and only members can send them.
+//! Every acknowledged write is in the last promotion's GTID set, or was received by `k` members. A member that has
+//! restarted since its entry may have lost its copy.
+//!
+//! Once the topology manager has stopped all but `k − 1` members, no further commit is acknowledged, and those members
+//! together have received every acknowledged transaction. [`crate::replica`] keeps the invariant between failovers.
 //!
 //! ```text
 //! listed in status.semiSync.ackers ─► acknowledging ─► … ─► confirmed disabled, others have its data ─► excluded
@@ -9,43 +19,43 @@
 //! group when the record began, and an unreachable site keeps its settings. A site that joins later is listed before it is
 //! configured to acknowledge. Until then it is like any server outside the group, whose acknowledgements the primary's
 //! count of semi-sync clients would reveal.
-//!
-//! Each commit is acknowledged by `waitCount` of the possible ackers. Once the topology manager has
-//! stopped all but `waitCount − 1` of them, no further commit is acknowledged, and that many sites together have
-//! received every acknowledged transaction.
+
+mod counts;
+mod opening;
+mod reported;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyPhase, ReclonePhase, RecoveryState};
+use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::group::{ClaimKind, SemiSyncInForce, SemiSyncStatus, SiteSpec, SiteStatus};
+use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::observation::{SemiSyncSource, ServerObservation};
 use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
+use crate::planned::termination::is_terminating;
+
+pub use counts::{
+    available_members, floor, has_outdated_sidecar, in_force, is_alone, is_leaving, is_waived, may_change_count,
+    member_server, recorded_count, waiver_advice, will_run_alone_without,
+};
+pub use opening::{opening_count, planned_opening_count, promotion_count, record_promotion};
+pub use reported::{has_unlimited_loss, primary_count};
 
 /// The problem of a surveyed site that is configured to acknowledge, although the status rules that out.
 pub const UNLISTED_ACKER: &str = "UnlistedAcknowledger";
 /// The problem of a surveyed former primary that was shut down without a fence. Its GTID set is the server's last transaction.
 pub const CONFIRMED_BY_SHUTDOWN: &str = "ConfirmedByShutdown";
 
-/// The number of acknowledgements that a commit must wait for, or `None` under asynchronous replication.
-pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
-    match spec.durability {
-        Durability::Async => None,
-        Durability::SemiSync => Some(spec.semi_sync.wait_count),
-    }
-}
-
 /// Whether the spec or the status shows that Bloodraven manages semi-sync. Otherwise users may have configured it themselves.
 pub fn manages_semi_sync(group: &Group) -> bool {
-    wait_count(&group.spec).is_some() || group.status.semi_sync.is_some()
+    group.spec.wait_count().is_some() || group.status.semi_sync.is_some()
 }
 
 /// Whether a site should acknowledge commits while another site is primary.
 pub fn is_acker(spec: &GroupSpec, site: &SiteSpec) -> bool {
-    wait_count(spec).is_some() && site.role.may_acknowledge()
+    spec.wait_count().is_some() && site.role.may_acknowledge()
 }
 
 /// Whether the status lists the site as an acker.
@@ -60,7 +70,7 @@ pub enum AckDuty {
     /// The replica acknowledges.
     Acknowledge,
     /// The replica stops acknowledging as soon as other sites can replace it. A delayed replica would have to give up
-    /// its delay to pass on the transactions it acknowledged, and an unfit one could not pass them on at all. Either is
+    /// its delay to pass on the transactions it acknowledged, and an unfit or terminating one could not pass them on. Each is
     /// still better than a primary that cannot commit.
     StandBy,
     /// The replica never acknowledges.
@@ -76,6 +86,7 @@ pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
     }
     let is_preferred = |site: &SiteSpec| {
         fitness::is_fit(group, &site.name, SiteJob::Acknowledger)
+            && !is_terminating(group, &site.name)
             && fitness::status_of(group, &site.name).is_none_or(|status| status.source_delay_seconds == 0)
     };
     let is_working = |site: &SiteSpec| {
@@ -102,7 +113,7 @@ pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
 /// Whether the claim's owner is not a failover, and the primary's commits hang. Most of the semi-sync settings are left
 /// alone under a claim, but a replica that stands by must still be enlisted: maintenance is when acknowledgers restart.
 pub fn needs_acker_despite_claim(group: &Group, primary: &SiteName) -> bool {
-    wait_count(&group.spec).is_some()
+    group.spec.wait_count().is_some()
         && matches!(claim::holder(group), Claim::Other { kind, .. } if kind != ClaimKind::Emergency)
         && fitness::has_problem(&fitness::recorded_problems(group, primary), code::COMMITS_BLOCKED)
 }
@@ -129,18 +140,14 @@ pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem
 /// one. Absent unless enough replicas have one of those commits already, since otherwise the empty transaction would
 /// only wait with them.
 pub fn releasing_gtid(
-    spec: &GroupSpec,
+    wait_count: u64,
     primary: ServerUuid,
     activity: &CommitActivity,
     received: &[GtidSet],
 ) -> Option<GtidSet> {
     let in_progress: GtidSet = activity.in_progress.parse().ok()?;
-    if received
-        .iter()
-        .filter(|set| !set.intersect(&in_progress).is_empty())
-        .count()
-        < wait_count(spec)? as usize
-    {
+    let copies = received.iter().filter(|set| !set.intersect(&in_progress).is_empty());
+    if (copies.count() as u64) < wait_count {
         return None;
     }
     next_gtid(primary, activity)
@@ -194,7 +201,7 @@ pub fn is_acknowledging(group: &Group, site: &SiteName) -> bool {
             .is_some_and(|status| status.state == SiteState::ReadOnly && status.replicating)
 }
 
-/// Whether commits would wait if this site did not acknowledge.
+/// Whether the floor would stop commits if this site did not acknowledge.
 pub fn lacks_ackers_without(group: &Group, site: &SiteName) -> bool {
     if crate::standby::is_standby(group) {
         return false;
@@ -204,15 +211,7 @@ pub fn lacks_ackers_without(group: &Group, site: &SiteName) -> bool {
         .sites
         .iter()
         .filter(|other| other.name != *site && is_acknowledging(group, &other.name));
-    others.count() < wait_count(&group.spec).unwrap_or_default() as usize
-}
-
-/// The command that lets a primary commit without acknowledgements, as the end of a message.
-pub fn async_advice(group: &Group) -> String {
-    format!(
-        "accept writes without a second copy: kubectl patch mysqlfailovergroup {} --type merge --patch '{{\"spec\":{{\"durability\":\"Async\"}}}}'",
-        group.key.name
-    )
+    others.count() < floor(group) as usize
 }
 
 /// Every site other than `primary` that may acknowledge, or may hold the only copy of a commit that it acknowledged.
@@ -273,21 +272,10 @@ impl Quorum {
     }
 }
 
-/// The server that was seen to wait for acknowledgements, unless the spec no longer asks for them. While a spec change is
-/// not applied yet, the lower wait count is used, because fewer acknowledgements require more proof.
-pub fn in_force(group: &Group) -> Option<SemiSyncInForce> {
-    let seen = group.status.semi_sync.as_ref()?.in_force?;
-    Some(SemiSyncInForce {
-        wait_count: seen.wait_count.min(wait_count(&group.spec)?),
-        ..seen
-    })
-}
-
-/// The ackers of `primary`, which may be the current or the former one. `None` if its commits wait for no
-/// acknowledgements.
-pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
-    let wanted = wait_count(&group.spec)?;
-    let wait_count = in_force(group).map_or(wanted, |seen| seen.wait_count).max(1);
+/// The members that cover the commits of `primary`, which may be the current or the former one. `None` if its `server` was not
+/// verified to wait for acknowledgements.
+pub fn quorum(group: &Group, primary: &SiteName, server: ServerUuid) -> Option<Quorum> {
+    let wait_count = Some(recorded_count(group, server)).filter(|count| *count > 0)?;
     let ackers = possible_ackers(group, primary);
     let spared = usize::try_from(wait_count - 1).unwrap_or(usize::MAX);
     let needed = ackers.len().saturating_sub(spared);
@@ -298,14 +286,9 @@ pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
     })
 }
 
-/// The ackers to stop so that this server cannot acknowledge any more commits. `None` if the server was not seen to
-/// wait for them.
-pub fn ackers_to_stop(group: &Group, primary: &SiteName, server: ServerUuid) -> Option<Quorum> {
-    if in_force(group)?.server_uuid == server {
-        quorum(group, primary)
-    } else {
-        None
-    }
+/// The quorum of the server that the status shows at `primary`.
+pub fn observed_quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
+    quorum(group, primary, fitness::status_of(group, primary)?.server_uuid?)
 }
 
 /// The site that a run has promoted or is about to promote, according to its record. `None` once another run or
@@ -357,6 +340,8 @@ pub fn with_acker_listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_a
     if may_acknowledge {
         next.ackers.push(site.clone());
         next.ackers.sort();
+    } else {
+        next.servers.remove(site.as_str());
     }
     next
 }
@@ -369,12 +354,19 @@ pub fn with_site_excluded(group: &Group, status: &SemiSyncStatus, site: &SiteNam
         next.excluded.push(site.clone());
         next.excluded.sort();
     }
+    next.generation = Some(next_generation(group));
     next
+}
+
+/// The generation for a write of `status.semiSync` that is conditional on this version of the group. Only one write succeeds on
+/// each version, so the token never repeats. A counter could, because release 0.4.0 drops the field.
+pub(crate) fn next_generation(group: &Group) -> String {
+    group.resource_version.as_str().to_owned()
 }
 
 /// The former primary that the promotion in progress excludes: it has no channel, and has not responded during this
 /// failover, so it cannot acknowledge for its successor until a controller attaches it. `None` if too few other sites are
-/// listed to form a quorum without it.
+/// listed to meet the floor without it.
 pub fn lost_former_primary(group: &Group) -> Option<&SiteName> {
     let run = group.status.emergency.as_deref()?;
     let (source, target) = run.source_site.as_ref().zip(run.target_site.as_ref())?;
@@ -386,8 +378,7 @@ pub fn lost_former_primary(group: &Group) -> Option<&SiteName> {
         && surveyed.unapplied_gtid.is_none();
     let listed = group.status.semi_sync.as_ref()?.ackers.iter();
     let others = listed.filter(|site| ![source, target].contains(site)).count();
-    (run.phase == EmergencyPhase::Promoting && is_detached && others >= wait_count(&group.spec)? as usize)
-        .then_some(source)
+    (run.phase == EmergencyPhase::Promoting && is_detached && others >= floor(group) as usize).then_some(source)
 }
 
 /// Whether a clone is replacing the site's data. Its receiver is stopped, and its server restarts at the end.

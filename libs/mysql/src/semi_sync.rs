@@ -9,6 +9,8 @@
 //! `semisync_master` and `semisync_slave` plugins, which also ship with 8.4 and accept only the old variable names.
 
 use bloodraven_ports::LocalSemiSync;
+use bloodraven_types::Timestamp;
+use bloodraven_types::group::MemberServer;
 use bloodraven_types::observation::{SemiSync, SemiSyncReplica, SemiSyncSource};
 use mysql_async::Row;
 
@@ -17,6 +19,12 @@ use crate::rows::{ResultSets, RowParseError, column, only_row};
 /// Reads the variables and status of both the source and the replica side.
 pub(crate) const STATE_QUERY: &str =
     "SHOW GLOBAL VARIABLES LIKE 'rpl\\_semi\\_sync\\_%'; SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%'";
+
+/// Reads the server's identity and start time. The server computes `Uptime` from the statement's own timestamp, so the result is
+/// the same in every read, whatever happens to the clock. The table is populated even if the Performance Schema is off.
+pub(crate) const SERVER_QUERY: &str = "SELECT @@GLOBAL.server_uuid AS server_uuid, \
+     CAST(UNIX_TIMESTAMP() AS SIGNED) - CAST(VARIABLE_VALUE AS SIGNED) AS start_time \
+     FROM performance_schema.global_status WHERE VARIABLE_NAME = 'Uptime'";
 
 /// The largest timeout that the server accepts, in milliseconds, so that a commit never completes unacknowledged.
 const MAX_TIMEOUT_MS: &str = "18446744073709551615";
@@ -145,7 +153,22 @@ pub(crate) fn parse_state(variables: Option<&Vec<Row>>, status: Option<&Vec<Row>
             active: is_on(status, "Rpl_semi_sync_replica_status")?,
         }),
     };
-    Ok(SemiSync { source, replica })
+    Ok(SemiSync {
+        source,
+        replica,
+        server: None,
+    })
+}
+
+/// Parses the row of [`SERVER_QUERY`].
+pub(crate) fn parse_server(row: &Row) -> Result<MemberServer, RowParseError> {
+    let uuid: String = column(row, "server_uuid")?;
+    Ok(MemberServer {
+        server_uuid: uuid
+            .parse()
+            .map_err(|error| format!("{uuid:?} is not a server UUID: {error}"))?,
+        start_time: Some(Timestamp::from_unix_seconds(column(row, "start_time")?)),
+    })
 }
 
 fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, RowParseError> {

@@ -33,6 +33,7 @@ impl Responder for HealthySidecar {
             binary_logs: None,
             unfenced_shutdown: None,
             needed_key: None,
+            knows_floor: true,
         })
     }
 }

@@ -18,6 +18,12 @@ pub const SCHEDULED_FAILOVER: &str = "bloodraven.shipstream.io/scheduled-failove
 /// Set by the admission controller while the primary's pod is terminating: `<site>`. A planned failover away from that
 /// site ignores the cooldown and deployment holds, like the emergency failover that would otherwise follow.
 pub const TERMINATING_PRIMARY: &str = "bloodraven.shipstream.io/terminating-primary";
+/// Set by the admission controller while MySQL pods of a semi-synchronous group are terminating: `<site>[,<site>…]`. Commits
+/// stop waiting for those sites before their servers stop.
+pub const TERMINATING_SITES: &str = "bloodraven.shipstream.io/terminating-sites";
+/// Lets the primary commit with fewer acknowledgements than the floor of `spec.semiSync`: `true`. The topology manager
+/// removes it when the floor is met again, or after ten minutes if it was never needed.
+pub const WAIVE_MIN_WAIT_COUNT: &str = "bloodraven.shipstream.io/waive-min-wait-count";
 /// Set by `rollout` when it restarts a site to rotate its keys: `<site>:key=key-<number>`. A planned failover to that site is
 /// refused until it is a replica with that key.
 pub const ROTATING_KEYRING: &str = "bloodraven.shipstream.io/rotating-keyring";

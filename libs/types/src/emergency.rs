@@ -103,6 +103,10 @@ pub struct EmergencyFailover {
     /// acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ackers_heard: Option<AckersHeard>,
+    /// How many acknowledgements the target's commits will wait for: one for each site that can follow it, up to
+    /// `spec.semiSync.waitCount`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_count: Option<u32>,
     /// The progress of applying the target's relay log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<RelayDrain>,
@@ -152,6 +156,9 @@ pub struct CandidateStatus {
     /// The site's `server_uuid`. Absent if it did not respond.
     #[serde(default, rename = "serverUUID", skip_serializing_if = "Option::is_none")]
     pub server_uuid: Option<ServerUuid>,
+    /// When the site's server started, if it may acknowledge commits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<Timestamp>,
     /// The number of transactions that the site has received or executed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_count: Option<u64>,

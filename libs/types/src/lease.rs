@@ -163,6 +163,9 @@ pub struct SidecarStatus {
     /// Present if the server's keyring is built from a Secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needed_key: Option<NeededKey>,
+    /// Whether the sidecar knows that a group without `spec.durability` is semi-synchronous.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_floor: bool,
 }
 
 /// A shutdown of a writable semi-sync primary. It confirms the commits that wait for an acknowledgement.

@@ -1,5 +1,6 @@
 //! The state that a MySQL server reports: the evidence for every decision, and the data for the preflight checks.
 
+use crate::group::MemberServer;
 use crate::ids::ServerUuid;
 
 pub use crate::gtid_mode::{GtidMode, UnknownGtidMode};
@@ -229,6 +230,8 @@ pub struct SemiSync {
     pub source: Option<SemiSyncSource>,
     /// The replica side.
     pub replica: Option<SemiSyncReplica>,
+    /// The server and its start time, if they were read too.
+    pub server: Option<MemberServer>,
 }
 
 /// An Event Scheduler event.

@@ -71,7 +71,7 @@ mod tests {
                 write_lease: Default::default(),
                 split_brain_policy: Default::default(),
                 replication: Default::default(),
-                durability: Durability::Async,
+                durability: Some(Durability::Async),
                 semi_sync: Default::default(),
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),

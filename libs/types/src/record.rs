@@ -336,6 +336,12 @@ pub struct Promotion {
     /// When the promotion was confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmation_time: Option<Timestamp>,
+    /// How many acknowledgements the target's commits wait for from the start. Absent under asynchronous replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_count: Option<u32>,
+    /// `status.semiSync.generation` when the intent was recorded. `waitCount` holds only while that is unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub semi_sync_generation: Option<String>,
     /// The run's warnings, kept here so that the status writer has them for the terminal record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,

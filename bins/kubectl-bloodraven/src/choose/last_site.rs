@@ -141,7 +141,7 @@ pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
         effects.push(format!("the role of {site} becomes PrimaryCandidate"));
     }
     if lacks_ackers(group, site) {
-        spec.durability = Durability::Async;
+        spec.durability = Some(Durability::Async);
         patch.insert("durability".to_owned(), json!(spec.durability));
         effects.push("spec.durability becomes Async, because too few sites are left to acknowledge commits".to_owned());
     }
@@ -189,7 +189,10 @@ pub(super) fn lacks_ackers(group: &Group, site: &SiteName) -> bool {
         .filter(|other| other.name != *site && has_usable_data(group, &other.name));
     let ackers = others
         .filter(|other| durability::could_acknowledge(group, other, &fitness::recorded_problems(group, &other.name)));
-    durability::wait_count(&group.spec).is_some_and(|needed| ackers.count() < needed as usize)
+    group
+        .spec
+        .wait_count()
+        .is_some_and(|needed| ackers.count() < needed as usize)
 }
 
 fn describe_loss(group: &Group, site: &SiteName) -> String {

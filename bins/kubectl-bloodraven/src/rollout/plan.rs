@@ -249,7 +249,7 @@ fn check_acknowledgers(group: &Group, site: &SiteName) -> Option<Step> {
             "writes would stop while a replica restarts, because too few other sites acknowledge commits \
              (spec.semiSync.waitCount is {}); add a site, or {}",
             group.spec.semi_sync.wait_count,
-            durability::async_advice(group)
+            durability::waiver_advice(group)
         ))
     })
 }

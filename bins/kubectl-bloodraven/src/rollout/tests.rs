@@ -325,7 +325,7 @@ fn a_change_to_the_caches_leaves_the_primary() {
 #[test]
 fn a_required_acknowledger_is_not_restarted() {
     let mut cluster = Cluster::outdated(|_| true);
-    cluster.group.spec.durability = Durability::SemiSync;
+    cluster.group.spec.durability = Some(Durability::SemiSync);
     cluster.group.spec.semi_sync.wait_count = 1;
     cluster.assert_restarts("mysql-ord");
     cluster.group.spec.semi_sync.wait_count = 2;

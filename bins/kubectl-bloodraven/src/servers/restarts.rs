@@ -77,7 +77,7 @@ fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
         return None;
     };
     let detail = format!("pod {name} {problem}, so evicting it while it is the primary can");
-    let finding = if !has_hook && durability::wait_count(&group.spec).is_some() {
+    let finding = if !has_hook && group.spec.wait_count().is_some() {
         Finding::error(format!(
             "{detail} make MySQL confirm commits that no replica has received"
         ))
@@ -133,7 +133,7 @@ fn check_acknowledgers(group: &Group) -> Option<Finding> {
             needed.join(" or "),
             group.spec.semi_sync.wait_count
         );
-        Finding::note(detail).with_fix(format!("add a site or, before maintenance, {}", durability::async_advice(group)))
+        Finding::note(detail).with_fix(format!("add a site or, before maintenance, {}", durability::waiver_advice(group)))
     })
 }
 
@@ -205,7 +205,7 @@ mod tests {
             let found = check_restarts(&server, &group).await;
             assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
             let mut semi_sync = group.clone();
-            semi_sync.spec.durability = Durability::SemiSync;
+            semi_sync.spec.durability = Some(Durability::SemiSync);
             let is_loss =
                 |finding: &Finding| finding.severity == Severity::Error && finding.detail.contains("confirm commits");
             assert_eq!(

@@ -206,7 +206,7 @@ async fn evaluate(
     let after = cluster.group.read().await?;
     let measured = clients.verify_writes(&after).await?;
     let was_promoted = was_promoted(before, &after);
-    let may_lose = before.spec.durability == Durability::Async && was_promoted;
+    let may_lose = before.spec.durability == Some(Durability::Async) && was_promoted;
     let mut verdict = Verdict::new(&scenario.bounds, may_lose.then_some(&errant_counts), &measured);
     verdict.check_promotion(&scenario.bounds, was_promoted);
     if let Some(run) = request.as_ref().and_then(|request| request.run(&after)) {

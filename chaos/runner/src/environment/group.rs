@@ -188,7 +188,7 @@ impl<'a> ComposeGroup<'a> {
 
     /// Sets `spec.durability` and waits until it is in effect.
     pub async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
-        if self.object.read().await?.spec.durability != durability {
+        if self.object.read().await?.spec.durability != Some(durability) {
             self.patch(&json!({ "durability": durability }))?;
         }
         let is_in_force = |group: &Group| has_durability(group, durability);

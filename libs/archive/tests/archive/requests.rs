@@ -212,7 +212,7 @@ pub(crate) fn group() -> Group {
             write_lease: Default::default(),
             split_brain_policy: Default::default(),
             replication: Default::default(),
-            durability: Durability::Async,
+            durability: Some(Durability::Async),
             semi_sync: Default::default(),
             clone_timeout: second,
             connection_drain_timeout: second,

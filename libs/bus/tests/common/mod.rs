@@ -146,7 +146,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
             write_lease: WriteLeaseSpec { enabled: false },
             split_brain_policy: bloodraven_types::group::SplitBrainPolicySpec::default(),
             replication: bloodraven_types::group::ReplicationSpec::default(),
-            durability: bloodraven_types::enums::Durability::Async,
+            durability: Some(bloodraven_types::enums::Durability::Async),
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),

@@ -177,11 +177,15 @@ impl MakeWritable<'_> {
                 passed = gate(claimed.as_ref().unwrap_or(group), &server?, &answers).map_err(NotWritable::Gate)?;
             }
             window.check(&ctx.clock)?;
-            send(session, group, progress).await?
+            send(session, durability::opening_count(group, server.server_uuid), progress).await?
         } else {
             // An administrator may have made the server writable, without the lease.
             if let FormerWriter::Revoked { epoch, .. } = self.former_writer {
                 lease::grant_revoked(ctx, group, lease, &holder, epoch).await?;
+                // The run is about to record that its commits wait.
+                if let wait_count @ 1.. = durability::opening_count(group, server.server_uuid) {
+                    session.require_semi_sync_acks(wait_count).await?;
+                }
             }
             session.application_sessions().await?
         };
@@ -289,13 +293,13 @@ async fn start_guard<E, R>(
 /// Enables semi-sync first, so that the server is never writable without it.
 async fn send(
     session: &mut Locked<impl DatabaseSession>,
-    group: &Group,
+    wait_count: u32,
     progress: &mut Progress,
 ) -> Result<Vec<ApplicationSession>, DatabaseError> {
     progress.is_sent = true;
-    let sent = match durability::wait_count(&group.spec) {
-        Some(wait_count) => session.make_writable_with_acks(wait_count).await,
-        None => session.make_writable().await,
+    let sent = match wait_count {
+        0 => session.make_writable().await,
+        _ => session.make_writable_with_acks(wait_count).await,
     };
     progress.may_be_writable = sent
         .as_ref()

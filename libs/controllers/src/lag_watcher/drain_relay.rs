@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::has_applied_all;
+use bloodraven_failover::emergency;
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
@@ -365,7 +365,7 @@ impl<P: Ports> Drain<'_, P> {
 
     fn stall_timeout(&self, group: &Group) -> Duration {
         let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
-        let promised_nothing = durability::wait_count(&group.spec).is_none() && in_force.is_none();
+        let promised_nothing = group.spec.wait_count().is_none() && in_force.is_none();
         if self.fetching && promised_nothing {
             ASYNC_FETCH_STALL_TIMEOUT
         } else {

@@ -2,6 +2,7 @@
 
 use bloodraven_failover::replica::{Desired, RecordChange};
 use bloodraven_ports::{Authority, DatabaseError, GroupStore, Ports, StoreError};
+use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 
 use crate::common::step_context::StepContext;
 
@@ -39,7 +40,7 @@ pub(crate) async fn record<P: Ports>(
 ) -> Result<(), PassError> {
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let group = authority(ctx, desired).confirm().await?;
-        let next = change.apply(&group);
+        let next = change.apply(&group).ok_or(PassError::Busy)?;
         if next == group {
             return Ok(());
         }
@@ -49,4 +50,13 @@ pub(crate) async fn record<P: Ports>(
         }
     }
     Err(PassError::Busy)
+}
+
+/// Removes the waiver of the floor.
+pub(super) async fn end_waiver<P: Ports>(ctx: &StepContext<P>, desired: &Desired<'_>) -> Result<(), PassError> {
+    let group = authority(ctx, desired).confirm().await?;
+    let changes = [(WAIVE_MIN_WAIT_COUNT.to_owned(), None)].into();
+    ctx.store.write_annotations(&group, &changes).await?;
+    tracing::info!(group = %group.key, "ended the waiver of the floor, because enough replicas acknowledge commits");
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::replica::{Action, Desired, Evidence, Locking, Notice, Plan, Then};
+use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Locking, Notice, Plan, Then};
 use bloodraven_ports::{Authority, Clock, DatabaseError, DatabaseSession, Ports, RoleLock, ServerAddress};
 use bloodraven_types::SiteSpec;
 use futures::FutureExt;
@@ -102,7 +102,7 @@ impl<'a, P: Ports> Pass<'a, P> {
             Action::Lock(locking) => self.lock(locking).await?,
             Action::Unlock => self.unlock().await?,
             Action::ReturnSession => self.return_session().await,
-            Action::Change(change) => apply(self.session.locked()?, &[change]).await?,
+            Action::Change(change) => self.change(change).await?,
             Action::StartReceiverOnFullSource => self.start_receiver_on_full_source().await?,
             // The head of a standby has no source in the group.
             Action::DropPartialTransaction if desired.source.name == *site => {
@@ -128,11 +128,26 @@ impl<'a, P: Ports> Pass<'a, P> {
                 self.session().await?.commit_empty_transactions(&gtid).await?;
             }
             Action::Record(change) => mandate::record(ctx, desired, &change).await?,
+            Action::EndWaiver => mandate::end_waiver(ctx, desired).await?,
             Action::CountRestart => _ = ctx.restarts.try_restart(&group.key, site, ctx.clock.monotonic()),
             Action::Wait(duration) => ctx.clock.sleep(duration).await,
             Action::Log(notice) => log(desired, &notice),
         }
         Ok(())
+    }
+
+    async fn change(&mut self, change: Change) -> Result<(), PassError> {
+        let session = self.session.locked()?;
+        if let Some(admission) = self.desired.admission().filter(|_| change == Change::Acknowledge(true))
+            && session
+                .read_semi_sync()
+                .await?
+                .replica
+                .is_some_and(|replica| !replica.enabled)
+        {
+            mandate::record(self.ctx, self.desired, &admission).await?;
+        }
+        Ok(apply(session, &[change]).await?)
     }
 
     async fn lock(&mut self, locking: Locking) -> Result<(), PassError> {

@@ -5,17 +5,21 @@ use std::time::Duration;
 use bloodraven_failover::checks::channel_tls;
 use bloodraven_failover::durability;
 use bloodraven_failover::replica::comparison::{Comparison, Verdict};
-use bloodraven_failover::replica::{ConvergenceResult, Read, SourceState};
+use bloodraven_failover::replica::{ConvergenceResult, Member, Read, SourceState};
 use bloodraven_failover::standby;
 use bloodraven_failover::view::ServerView;
-use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Authority, Clock, DatabaseError, DatabaseSession, Ports, ServerObservation, SourceRead};
-use bloodraven_types::SiteName;
+use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_ports::{
+    Authority, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation, SourceRead,
+};
+use bloodraven_types::{Group, LeaseState, SiteName, WriteLease};
 use futures::future::join_all;
 
 use super::mandate;
 use super::pass::Pass;
-use crate::common::probe;
+use crate::common::step_context::StepContext;
+use crate::common::time::timeout;
+use crate::common::{lease, probe};
 
 /// How long a commit in the primary's binary log may take to appear in `gtid_executed`. Allows for a stalled disk.
 const COMMIT_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,6 +27,11 @@ const COMMIT_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
 const WITNESS_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a failover's target may take to apply what a spare has received.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a member may take to respond. It allows for a new connection to a distant site.
+const MEMBER_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// A member that needs longer to receive the primary's transactions does not keep up.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+const BARRIER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl<P: Ports> Pass<'_, P> {
     pub(super) async fn read(&mut self, read: Read) -> Result<(), DatabaseError> {
@@ -75,12 +84,22 @@ impl<P: Ports> Pass<'_, P> {
             }
             Read::SourceState => {
                 let mut source = self.take_source().await?;
-                let clients = source.read_semi_sync().await?.source.map_or(0, |source| source.clients);
+                // In this order, a transaction that moves from one set to the other is in at least one.
+                let commits = source.commit_activity().await?;
                 let (server, executed) = source.read_gtid_executed().await?;
+                let owned: GtidSet =
+                    commits
+                        .in_progress
+                        .parse()
+                        .map_err(|error: ParseGtidError| DatabaseError::Malformed {
+                            site: desired.source.name.clone(),
+                            statement: "SELECT @@GLOBAL.gtid_owned".to_owned(),
+                            detail: error.to_string(),
+                        })?;
                 self.evidence.source_state = Some(SourceState {
-                    clients,
+                    semi_sync: commits.semi_sync,
                     server,
-                    executed,
+                    barrier: executed.union(&owned),
                 });
                 ctx.sessions.put(source);
             }
@@ -118,15 +137,19 @@ impl<P: Ports> Pass<'_, P> {
                     .filter_map(|(site, answer)| Some((site, ServerView::try_from(answer.ok()?).ok()?.executed)));
                 self.evidence.witnesses = Some(sets.collect());
             }
-            Read::Peers { sites } => {
-                let probes = sites.into_iter().map(|site| async move {
-                    probe::probe_site(ctx, group, group.site(&site)?)
-                        .await
-                        .ok()?
-                        .try_into()
-                        .ok()
-                });
-                self.evidence.peers = Some(join_all(probes).await.into_iter().flatten().collect());
+            Read::HoldsLease { server } => {
+                let group = self.evidence.group(desired);
+                let is_holder =
+                    |lease: WriteLease| lease.state == LeaseState::Held && lease.holder.server_uuid == server;
+                // Adopted servers have no lease until their sidecars start, and nothing replaces the primary until then.
+                let is_held = lease::read_current(&ctx.store, group)
+                    .await
+                    .is_ok_and(|lease| lease.is_none_or(is_holder));
+                self.evidence.holds_lease = Some(is_held || !group.spec.write_lease.enabled);
+            }
+            Read::Members { sites, barrier } => {
+                let reads = sites.into_iter().map(|site| read_member(ctx, group, site, &barrier));
+                self.evidence.members = Some(join_all(reads).await.into_iter().flatten().collect());
             }
         }
         Ok(())
@@ -214,6 +237,38 @@ impl<P: Ports> Pass<'_, P> {
         ctx.sessions.put(source);
         Ok(result)
     }
+}
+
+/// Reads a member as soon as it has received `barrier`, or has failed to. `None` if it does not respond in time.
+async fn read_member<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    site: SiteName,
+    barrier: &GtidSet,
+) -> Option<Member> {
+    let (address, clock) = (ServerAddress::administrative(group, group.site(&site)?), &ctx.clock);
+    let patience = if barrier.is_empty() {
+        Duration::ZERO
+    } else {
+        BARRIER_TIMEOUT
+    };
+    let read = async {
+        let mut session = ctx.sessions.take_verified(&address).await.ok()?;
+        let end = clock.monotonic() + patience;
+        let mut server = observe(&mut session).await.ok()?;
+        while server.is_receiving() && !server.transactions().contains(barrier) && clock.monotonic() < end {
+            clock.sleep(BARRIER_POLL_INTERVAL).await;
+            server = observe(&mut session).await.ok()?;
+        }
+        let semi_sync = session.read_semi_sync().await.ok()?;
+        ctx.sessions.put(session);
+        Some(Member {
+            site,
+            server,
+            semi_sync,
+        })
+    };
+    timeout(clock, MEMBER_TIMEOUT + patience, read).await?
 }
 
 /// Reads the server's state, and parses its GTID sets.

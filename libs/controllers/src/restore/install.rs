@@ -350,7 +350,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
                 .as_ref()
                 .is_some_and(|status| status.in_force.is_some());
             record::is_complete(group, self.attempt.marker())
-                && (is_protected || durability::wait_count(&group.spec).is_none() || standby::is_standby(group))
+                && (is_protected || durability::floor(group) == 0 || standby::is_standby(group))
                 && primary::observed(group).is_some_and(|primary| {
                     fitness::status_of(group, primary).is_some_and(|site| self.has_marker(site))
                         && !durability::lacks_ackers_without(group, primary)

@@ -51,6 +51,8 @@ pub(crate) enum SiteChange {
     SavedTail(Option<SavedTail>),
     /// Whether the sidecar saw its server shut down without a fence.
     UnfencedShutdown(bool),
+    /// Whether the sidecar knows that a group without `spec.durability` is semi-synchronous.
+    SidecarKnowsFloor(bool),
 }
 
 /// The clients and state shared by a site's tasks.

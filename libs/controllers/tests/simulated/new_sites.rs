@@ -143,7 +143,7 @@ fn a_new_site_that_replicates_is_waited_for() {
     });
 }
 
-/// A server that was seen to acknowledge before it joined the group counts, even if it never responds afterwards.
+/// A server that was seen to acknowledge before it joined the group leaves the primary alone, even if it never responds afterwards.
 #[test]
 fn an_adopted_acknowledger_is_waited_for() {
     let (world, spare) = world_with_spare();
@@ -153,13 +153,13 @@ fn an_adopted_acknowledger_is_waited_for() {
         world.time.sleep(SETTLING_PERIOD).await;
         [SOURCE, READER].iter().for_each(|site| crash_server(&world, site));
         set_site(&world, &spare, SiteRole::DisasterRecovery);
-        assert_waits_for(&world, READER).await;
+        assert_waits_for(&world, "is alone").await;
     });
 }
 
-/// A site that began to acknowledge unnoticed passes on the commit that only it has received.
+/// A site that began to acknowledge unnoticed has no recorded start time, so it cannot prove that it still has every commit.
 #[test]
-fn an_unnoticed_acknowledger_is_found_by_the_survey() {
+fn an_unnoticed_acknowledger_is_waited_for() {
     let (world, spare) = world_with_spare();
     run_scenario_with_repairs(&world, async {
         world.time.sleep(SETTLING_PERIOD).await;
@@ -174,8 +174,7 @@ fn an_unnoticed_acknowledger_is_found_by_the_survey() {
         wait_for(&world, 1, |_| has_it(READER)).await;
         crash_server(&world, SOURCE);
         set_site(&world, &spare, SiteRole::DisasterRecovery);
-        assert_fails_over(&world).await;
-        assert!(has_it(TARGET), "{}", world.journal().text());
+        assert_waits_for(&world, READER).await;
     });
 }
 

@@ -50,8 +50,12 @@ fn writes_wait_once_enough_sites_acknowledge() {
     let world = world_with_plugins(2);
     for site in [TARGET, PEER] {
         let problem = run_pass(&world, SOURCE).unwrap().unwrap();
-        assert!(problem.contains("spec.semiSync.waitCount is 2"), "{problem}");
-        assert!(!is_source_waiting_for_acks(&world));
+        assert!(problem.contains("the floor of spec.semiSync is 2"), "{problem}");
+        assert_eq!(
+            is_source_waiting_for_acks(&world),
+            site == PEER,
+            "commits wait for as many sites as there are"
+        );
         world.at(
             FaultPoint::Before(SiteName::new(site), Kind::SetSemiSyncReplica),
             move |state| {
@@ -66,12 +70,6 @@ fn writes_wait_once_enough_sites_acknowledge() {
     }
     assert_eq!(run_pass(&world, SOURCE).unwrap(), None);
     assert!(is_source_waiting_for_acks(&world));
-    assert_eq!(
-        world.group().status.semi_sync.unwrap().in_force,
-        None,
-        "it was not seen yet"
-    );
-    assert_eq!(run_pass(&world, SOURCE).unwrap(), None);
     let in_force = world.group().status.semi_sync.unwrap().in_force.unwrap();
     assert_eq!((in_force.server_uuid, in_force.wait_count), (uuid_of(SOURCE), 2));
 }
@@ -81,7 +79,9 @@ fn writes_wait_once_enough_sites_acknowledge() {
 #[test]
 fn semi_sync_is_disabled_when_the_spec_changes() {
     let world = WorldBuilder::new(6).with_semi_sync(1).build();
-    world.state().edit(|group| group.spec.durability = Durability::Async);
+    world
+        .state()
+        .edit(|group| group.spec.durability = Some(Durability::Async));
     world.at(
         FaultPoint::Before(SiteName::new(SOURCE), Kind::SetSemiSyncSource),
         |state| {

@@ -10,7 +10,7 @@ use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 use crate::checks::gtids::executed_or_received;
 use crate::checks::judge::{self, ProbeResults};
 use crate::repair::reclone;
-use crate::{durability, emergency, fitness};
+use crate::{emergency, fitness};
 
 /// Checks that the target is still a candidate, and that every site that responds is read-only and has no more
 /// transactions than the survey found. `left_behind` are those that the run has decided to do without.
@@ -68,7 +68,7 @@ pub fn check(
 fn fetched_origin(group: &Group, site: &SiteName) -> Option<ServerUuid> {
     let run = group.status.emergency.as_deref()?;
     let is_seen = |candidate: &CandidateStatus| candidate.name == *site && candidate.server_uuid.is_some();
-    let fetched = durability::wait_count(&group.spec).is_none() && run.candidates.iter().any(is_seen);
+    let fetched = group.spec.wait_count().is_none() && run.candidates.iter().any(is_seen);
     let is_donor = !emergency::has_errant_transactions(group, site) && fitness::is_fit(group, site, SiteJob::Donor);
     run.source_server_uuid.filter(|_| fetched && is_donor)
 }

@@ -8,6 +8,7 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
+use crate::durability;
 use crate::fitness::{self, code};
 use crate::lineage::{self, Defect, History, SiteData, Standing};
 use crate::repair::reclone;
@@ -80,6 +81,16 @@ impl Assessment<'_> {
     /// Whether the site may lack rows of transactions whose GTIDs it has.
     pub(super) fn may_lack_rows(&self) -> bool {
         !self.is_sound() && self.problems.iter().any(lineage::shows_different_data)
+    }
+
+    /// Whether the server may have restarted since its entry in the in-sync set. Having heard from a source since then proves
+    /// nothing: after a brief connection it has only the first of the transactions that it lost with its relay log.
+    pub(super) fn may_have_restarted(&self, group: &Group) -> bool {
+        durability::member_server(group, &self.site.site).is_some_and(|entry| {
+            Some(entry.server_uuid) != self.server_uuid
+                || entry.start_time.is_none()
+                || entry.start_time != self.site.start_time
+        })
     }
 
     /// Whether an administrator's choice would promote the site.
@@ -406,7 +417,8 @@ impl ReceivedHistory {
         let heard = matches!(
             assessment.site.answer,
             SurveyAnswer::Answered { heard_source: true, .. }
-        ) && (!all.is_empty() || was_primary_empty(group));
+        ) && (!all.is_empty() || was_primary_empty(group))
+            && !assessment.may_have_restarted(group);
         let ever = match (before, heard) {
             (Some(before), true) => Some(before.union(all)),
             (None, true) => Some(all.clone()),

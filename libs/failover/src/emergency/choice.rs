@@ -52,6 +52,8 @@ pub struct Selection {
     pub choice: Choice,
     /// The assessment of each site.
     pub candidates: Vec<CandidateStatus>,
+    /// How many acknowledgements the chosen site's commits will wait for. `None` under asynchronous replication.
+    pub wait_count: Option<u32>,
 }
 
 /// Chooses a target from a survey.
@@ -74,7 +76,23 @@ pub(super) fn select(survey: &Survey<'_>, named: Option<&SiteName>) -> Selection
         .map(|assessment| candidate_status(survey.group, assessment, assessments, chosen))
         .map(|candidate| known::with_shutdown(survey, candidate))
         .collect();
-    Selection { choice, candidates }
+    let wait_count = match &choice {
+        Choice::Promote { site, goal, .. } => survey.site(site).and_then(|target| {
+            Plan {
+                survey,
+                target,
+                donor: None,
+                goal: goal.clone(),
+            }
+            .wait_count()
+        }),
+        Choice::Wait(_) => None,
+    };
+    Selection {
+        choice,
+        candidates,
+        wait_count,
+    }
 }
 
 fn decide_choice(survey: &Survey<'_>, named: Option<&SiteName>) -> Choice {
@@ -154,16 +172,14 @@ fn check_plan(plan: &Plan<'_>) -> Option<Choice> {
 /// The reason to wait under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
 fn check_semi_sync_safety(plan: &Plan<'_>) -> Option<Choice> {
     let survey = plan.survey;
-    let or_async = |way: &str| format!("{way} {}", durability::async_advice(survey.group));
     let unheard = known::check_acker_coverage(survey, &plan.goal);
     let detail = match (unheard, plan.describe_missing_ackers()) {
         (None, None) => return None,
         (Some(unheard), None) => survey.with_advice(unheard, suggest_way_out),
-        (None, Some(lacking)) => survey.with_advice(lacking, |_| or_async("repair a site, or")),
-        // Accepting the loss alone would give the group a primary that cannot commit.
-        (Some(unheard), Some(lacking)) => survey.with_advice(format!("{unheard}; also, {lacking}"), |_| {
-            or_async("bring a site back, or give up those writes and")
+        (None, Some(lacking)) => survey.with_advice(lacking, |_| {
+            format!("repair a site, or {}", durability::waiver_advice(survey.group))
         }),
+        (Some(unheard), Some(lacking)) => survey.with_advice(format!("{unheard}; also, {lacking}"), suggest_way_out),
     };
     Some(wait(EmergencyWaitReason::AckersSilent, detail))
 }
@@ -403,6 +419,7 @@ fn candidate_status(
     CandidateStatus {
         name: assessment.site.site.clone(),
         server_uuid: assessment.server_uuid,
+        start_time: assessment.site.start_time,
         transaction_count: assessment.received_or_executed.as_ref().map(count_transactions),
         extra_gtid: (!extra.is_empty() && text.len() <= MAX_GTID_SET_BYTES).then_some(text),
         extra_transaction_count: (!extra.is_empty()).then(|| count_transactions(&extra)),

@@ -80,7 +80,7 @@ pub(super) fn handle_drained(
     if let Some(relay) = &mut next.relay {
         relay.completion_time = Some(now);
     }
-    let step = write_next_revision(group, record_intent(next, now));
+    let step = write_next_revision(group, record_intent(group, next, now));
     if drained.killed_sessions.is_empty() {
         return Verdict::Write(step);
     }
@@ -190,6 +190,7 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
             left_behind,
         } => {
             next.ackers_heard = known::responding_ackers(group, surveyed);
+            next.wait_count = selection.wait_count;
             let target = Target {
                 undelayed: undelayed_sites(surveyed, &site, from.as_ref(), &goal),
                 site,
@@ -251,7 +252,7 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
         )
     });
     let step = if target.applied {
-        write_next_revision(group, record_intent(run, now))
+        write_next_revision(group, record_intent(group, run, now))
     } else {
         // Keep `RelayNotApplied` as the wait reason until a relay log has been applied.
         if run.wait_reason != Some(EmergencyWaitReason::RelayNotApplied) {
@@ -295,7 +296,7 @@ fn report_undelayed_site(mut step: Step, site: &SiteName) -> Step {
 }
 
 /// Records the intent to promote, which must be durable before any statement is sent.
-fn record_intent(mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailover {
+fn record_intent(group: &Group, mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailover {
     clear_wait(&mut run);
     run.phase = EmergencyPhase::Promoting;
     run.promotion = run.target_server_uuid.map(|target_server_uuid| Promotion {
@@ -303,6 +304,12 @@ fn record_intent(mut run: EmergencyFailover, now: Timestamp) -> EmergencyFailove
         intent_time: now,
         target_server_uuid,
         confirmation_time: None,
+        wait_count: run.wait_count,
+        semi_sync_generation: group
+            .status
+            .semi_sync
+            .as_ref()
+            .and_then(|status| status.generation.clone()),
         warnings: Vec::new(),
     });
     let target = run.target_site.as_ref().map_or("", |site| site.as_str());
@@ -343,6 +350,7 @@ pub(super) fn survey_again(
     next.gtid_set = None;
     next.left_behind = None;
     next.ackers_heard = None;
+    next.wait_count = None;
     next.relay = None;
     next.promotion = None;
     let wait = EmergencyWaiting {

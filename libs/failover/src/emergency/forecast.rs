@@ -24,6 +24,7 @@ use super::loss::describe_unlogged_session;
 use super::starting::{new_run, try_take_claim};
 use super::survey::{surveyed_site, undelayed_sites};
 use super::{can_handle_loss, known};
+use crate::durability;
 use crate::fitness::{self, Tracker, code};
 use crate::health::detection::ProbeOutcome;
 use crate::status::readiness::{self, not_ready, reason};
@@ -195,6 +196,8 @@ fn survey_site(group: &Group, evidence: &Evidence<'_>, site: &SiteSpec) -> Surve
             .accounts
             .get(&site.name)
             .and_then(|found| found.login_error.clone()),
+        // The topology manager clears the start time of a member that has restarted.
+        start_time: durability::member_server(group, &site.name).and_then(|server| server.start_time),
         purged: evidence.fitness.purged(&site.name).map(str::to_owned),
         ..surveyed_site(site, probe.unwrap_or(&silent), consent)
     }

@@ -2,12 +2,12 @@
 //! acknowledged transaction.
 //!
 //! A server that restarts discards the transactions that it had received but not applied. A site's response therefore
-//! covers everything it acknowledged only if its receiver has reached a source since the restart, and no transaction
-//! that an earlier survey saw there is missing.
+//! covers everything it acknowledged only if its server has the start time that the in-sync set records, its receiver has reached a
+//! source, and no transaction that an earlier survey saw there is missing.
 
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, Surveyed};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::assessment::{Assessment, Survey, describe_transactions, union};
 use crate::durability::{self, Quorum};
@@ -90,7 +90,7 @@ pub(super) fn all_seen_transactions(assessments: &[Assessment<'_>]) -> GtidSet {
 /// The ackers that responded, provided that their GTID sets contain every acknowledged transaction.
 pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
     let run = group.status.emergency.as_deref()?;
-    let quorum = durability::ackers_to_stop(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
+    let quorum = durability::quorum(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
     let survey = Survey::new(group, surveyed, true);
     let quorum = with_unlisted_ackers(&survey, quorum);
     if may_lack_shutdown_commits(&survey) && intact_primary(&survey).is_none()
@@ -114,7 +114,7 @@ pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<Ac
 
 /// The transactions that the lost primary was seen to commit while semi-sync was active. All of them were acknowledged.
 fn committed_transactions(group: &Group) -> Option<Result<GtidSet, ParseGtidError>> {
-    durability::wait_count(&group.spec)?;
+    group.spec.wait_count()?;
     let run = group.status.emergency.as_deref()?;
     let in_force = group.status.semi_sync.as_ref()?.in_force?;
     let same = Some(in_force.server_uuid) == run.source_server_uuid;
@@ -136,11 +136,28 @@ fn check_committed_present(survey: &Survey<'_>) -> Option<String> {
     })
 }
 
+/// The lost primary's site and, if it is known, its server.
+fn lost_primary<'a>(survey: &'a Survey<'_>) -> Option<(&'a SiteName, Option<ServerUuid>)> {
+    let run = survey.group.status.emergency.as_deref()?;
+    let recorded = survey
+        .history
+        .primary()
+        .map(|primary| (&primary.site, Some(primary.server_uuid)));
+    recorded.or_else(|| Some((run.source_site.as_ref()?, run.source_server_uuid)))
+}
+
 fn quorum(survey: &Survey<'_>) -> Option<Quorum> {
-    let source = survey.group.status.emergency.as_deref()?.source_site.as_ref();
-    let primary = survey.history.primary().map(|primary| &primary.site);
-    let quorum = durability::quorum(survey.group, primary.or(source)?)?;
-    Some(with_unlisted_ackers(survey, quorum))
+    let (site, server) = lost_primary(survey)?;
+    Some(with_unlisted_ackers(
+        survey,
+        durability::quorum(survey.group, site, server?)?,
+    ))
+}
+
+/// Whether the run's source may have acknowledged writes without a second copy.
+pub(super) fn was_unprotected(group: &Group, run: &EmergencyFailover) -> bool {
+    run.source_server_uuid
+        .is_none_or(|server| durability::recorded_count(group, server) == 0)
 }
 
 /// Adds the sites that were configured to acknowledge behind the status's back. The recipient of a clone has been cut off
@@ -167,18 +184,17 @@ fn intact_primary<'a>(survey: &'a Survey<'a>) -> Option<&'a Assessment<'a>> {
 /// The transactions that only an administrator may give up: those from before the last promotion, and under `SemiSync`
 /// all that may have been acknowledged.
 pub(super) fn required_transactions(survey: &Survey<'_>) -> GtidSet {
-    // A change to `Async` ends the wait for sites that are down. The others still have to pass on what they acknowledged.
-    let before_change = || {
-        let in_force = survey.group.status.semi_sync.as_ref()?.in_force?;
-        let primary = survey
-            .history
-            .primary()
-            .filter(|primary| primary.server_uuid == in_force.server_uuid)?;
-        Some(durability::possible_ackers(survey.group, &primary.site))
+    // A change to `Async` or a lone primary ends the wait for members that are down. The others still have to pass on what they
+    // acknowledged.
+    let without_quorum = || {
+        let (site, server) = lost_primary(survey)?;
+        let in_force = survey.group.status.semi_sync.as_ref()?.in_force;
+        let was_promised = survey.group.spec.wait_count().is_some() || Some(in_force?.server_uuid) == server;
+        was_promised.then(|| durability::possible_ackers(survey.group, site))
     };
     let ackers = quorum(survey)
         .map(|quorum| quorum.ackers)
-        .or_else(before_change)
+        .or_else(without_quorum)
         .unwrap_or_default();
     let ackers = ackers.iter().filter_map(|name| survey.site(name));
     // An unsound site may have GTIDs that the primary never assigned.
@@ -198,12 +214,18 @@ pub(super) fn check_acker_coverage(survey: &Survey<'_>, goal: &GtidSet) -> Optio
     if let Some(gone) = check_committed_present(survey) {
         return Some(gone);
     }
-    let quorum = quorum(survey)?;
+    survey.group.spec.wait_count()?;
+    let Some(quorum) = quorum(survey) else {
+        let (site, _) = lost_primary(survey)?;
+        let has_everything = intact_primary(survey).is_some_and(|primary| goal.contains(&primary.executed));
+        return (!has_everything)
+            .then(|| format!("\"{site}\" is alone, so it may have the only copy of acknowledged writes"));
+    };
     let unknown: Vec<String> = quorum
         .ackers
         .iter()
         .filter(|site| !survey.site(site).is_some_and(has_complete_history))
-        .map(|site| describe_incomplete_acker(site, survey.site(site)))
+        .map(|site| describe_incomplete_acker(survey.group, site, survey.site(site)))
         .collect();
     // A primary that does not flush its commits can lose acknowledged ones in a crash, and only its ackers show that.
     let ackers = quorum.ackers.iter().filter_map(|site| survey.site(site));
@@ -225,11 +247,14 @@ pub(super) fn check_acker_coverage(survey: &Survey<'_>, goal: &GtidSet) -> Optio
     })
 }
 
-fn describe_incomplete_acker(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
+fn describe_incomplete_acker(group: &Group, site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
     match assessment.filter(|assessment| assessment.received_or_executed.is_some()) {
         Some(assessment) if !assessment.remembered.missing.is_empty() => format!(
             "{site} (its server restarted and lacks {} that it had received)",
             describe_transactions(&assessment.remembered.missing)
+        ),
+        Some(assessment) if assessment.may_have_restarted(group) => format!(
+            "{site} (its server has restarted since it was last seen to have caught up, so its relay log may be incomplete)"
         ),
         Some(_) => format!(
             "{site} (its server or its receiver was restarted and has not reached a source since, so its relay log may be incomplete)"
@@ -245,8 +270,7 @@ pub(super) fn known_source_transactions(group: &Group, run: &EmergencyFailover) 
         .as_ref()
         .and_then(|source| fitness::status_of(group, source));
     // Under SemiSync a fenced primary also shows commits that no client saw succeed.
-    let status = status
-        .filter(|status| durability::wait_count(&group.spec).is_none() && status.server_uuid == run.source_server_uuid);
+    let status = status.filter(|status| was_unprotected(group, run) && status.server_uuid == run.source_server_uuid);
     let sets = [
         run.source_gtid_set.as_deref(),
         status.and_then(|status| status.gtid_executed.as_deref()),

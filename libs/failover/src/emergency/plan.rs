@@ -2,6 +2,7 @@
 //! why that would not be safe.
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::SiteName;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::text::counted;
 
@@ -73,7 +74,7 @@ impl<'a> Plan<'a> {
         }
         let all = donor.in_history.subtract(&self.goal);
         let needed = all.intersect(required);
-        let is_async = durability::wait_count(&self.survey.group.spec).is_none();
+        let is_async = self.survey.group.spec.wait_count().is_none();
         let is_from_primary = donor.is_last_primary || is_async && self.survey.history.primary().is_some();
         let is_welcome = is_from_primary && !self.survey.has_drain_failed();
         let more = if donor.executed.contains(&needed) {
@@ -96,7 +97,7 @@ impl<'a> Plan<'a> {
         );
         let continues = donor.data.contains(&self.target.data)
             && donor.in_history.contains(&donor.data.subtract(&self.target.data));
-        let is_semi_sync = durability::wait_count(&self.survey.group.spec).is_some();
+        let is_semi_sync = self.survey.group.spec.wait_count().is_some();
         let cause = if !donor.is_sound() {
             return Some(
                 donor
@@ -117,11 +118,9 @@ impl<'a> Plan<'a> {
         Some(cause.to_owned())
     }
 
-    /// Explains why no commit could succeed after the promotion. The last primary is exempt: making it writable again
-    /// does not move the role, and its replicas can reconnect when they return.
-    pub(super) fn describe_missing_ackers(&self) -> Option<String> {
+    /// The other sites that may acknowledge, each with the reason why it could not follow the target.
+    fn followers(&self) -> Vec<(&'a SiteName, Option<String>)> {
         let (group, target) = (self.survey.group, self.target);
-        let wait_count = durability::wait_count(&group.spec).filter(|_| !target.is_last_primary)?;
         let sites = self.survey.sites.iter();
         let others = sites.filter(|other| other.site.site != target.site.site && other.site.role.may_acknowledge());
         let others = others.filter(|other| !self.survey.is_assumed_lost(other));
@@ -149,8 +148,36 @@ impl<'a> Plan<'a> {
             };
             Some(format!("\"{}\": {cause}", site.name))
         };
-        let obstacles: Vec<String> = others.clone().filter_map(obstacle).collect();
-        let available = others.count() - obstacles.len();
+        others.map(|other| (&other.site.site, obstacle(other))).collect()
+    }
+
+    /// The wait count with which the target opens.
+    pub(super) fn wait_count(&self) -> Option<u32> {
+        let (group, target) = (self.survey.group, &self.target.site.site);
+        let is_member = |name: &SiteName| {
+            durability::is_listed_acker(group, name)
+                && group
+                    .site(name)
+                    .is_some_and(|site| !durability::is_leaving(group, target, site))
+        };
+        let followers = self.followers();
+        let members = followers
+            .iter()
+            .filter(|(name, obstacle)| obstacle.is_none() && is_member(name));
+        durability::promotion_count(group, target, &self.target.problems, members.count())
+    }
+
+    /// Explains why no commit could succeed after the promotion. The last primary is exempt: making it writable again
+    /// does not move the role, and its replicas can reconnect when they return.
+    pub(super) fn describe_missing_ackers(&self) -> Option<String> {
+        let target = self.target;
+        let wait_count = Some(durability::floor(self.survey.group)).filter(|_| !target.is_last_primary)?;
+        let followers = self.followers();
+        let obstacles: Vec<&str> = followers
+            .iter()
+            .filter_map(|(_, obstacle)| obstacle.as_deref())
+            .collect();
+        let available = followers.len() - obstacles.len();
         let causes = if obstacles.is_empty() {
             "the group has too few sites".to_owned()
         } else {

@@ -8,16 +8,17 @@ use bloodraven_types::emergency::{
 };
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
-use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::group::{FailoverRecord, GroupStatus, MemberServer};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::DnsPublication;
 use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
 
 use super::choosing::survey_again;
-use super::loss::{describe_hidden_loss, record_loss};
+use super::loss::{describe_hidden_loss, loss_window_seconds, record_loss};
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, release_claim, write_next_revision};
 use crate::durability;
 use crate::lineage::{self, History};
+use crate::repair::tail;
 use crate::status::{history, roles, run_history};
 use crate::step::{Effect, Verdict, Write};
 
@@ -136,9 +137,13 @@ pub(super) fn handle_promoted(
     // If enough ackers responded and no administrator overruled them, the target has every acknowledged write.
     let is_lossless = next.ackers_heard.is_some() && super::chosen_site(group, run).is_none();
     let unacknowledged = next.lost_transaction_count.filter(|_| is_lossless && loss.is_none());
+    let is_complete = hidden_loss.is_none() && loss.is_none() && next.lost_transaction_count.is_none();
     let mut step = write_next_revision(group, next);
     if let Some(summary) = run_history::emergency_summary(&mut step) {
         summary.unacknowledged_transaction_count = unacknowledged;
+        summary.source_intact &= is_complete;
+        summary.loss_window_seconds =
+            loss_window_seconds(group, run, time).filter(|_| is_complete && !is_lossless && !summary.source_intact);
     }
     if let Some(loss) = loss {
         step = add_event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
@@ -149,23 +154,39 @@ pub(super) fn handle_promoted(
     release_claim(&mut step);
     if let Write::Status(status) = &mut step.write {
         history::store_failover_record(status, record);
-        if let Some((semi_sync, source)) = status.semi_sync.as_mut().zip(durability::lost_former_primary(group)) {
-            *semi_sync = durability::with_site_excluded(group, semi_sync, source);
-        }
         // A late confirmation has no set. Its entry was recorded when the target stopped responding.
         if run.gtid_set.is_some() {
-            let entry = LineageEntry::new(
-                target.clone(),
-                promoted.target_server_uuid,
-                promoted.gtid_executed.clone(),
-            );
-            lineage::record_promotion(&mut status.lineage, entry);
+            let entry = LineageEntry {
+                replaced: tail::replaced_by(run, promoted.confirmation_time),
+                ..LineageEntry::new(
+                    target.clone(),
+                    promoted.target_server_uuid,
+                    promoted.gtid_executed.clone(),
+                )
+            };
+            record_term(group, run, status, entry);
         }
     }
     step.effects.push(Effect::Released {
         why: "emergencyRecorded",
     });
     Verdict::Write(add_event(step, EventReason::FailoverExecuted, message))
+}
+
+/// Begins the target's term in the lineage and in the in-sync set.
+fn record_term(group: &Group, run: &EmergencyFailover, status: &mut GroupStatus, entry: LineageEntry) {
+    if let Some((semi_sync, source)) = status.semi_sync.as_mut().zip(durability::lost_former_primary(group)) {
+        *semi_sync = durability::with_site_excluded(group, semi_sync, source);
+    }
+    let members = run.candidates.iter().filter_map(|site| {
+        let server = MemberServer {
+            server_uuid: site.server_uuid?,
+            start_time: Some(site.start_time?),
+        };
+        Some((&site.name, server))
+    });
+    durability::record_promotion(group, status, entry.server_uuid, members);
+    lineage::record_promotion(&mut status.lineage, entry);
 }
 
 /// Records the promotion of a site that did not respond to the promoter but has since been seen to accept writes.
@@ -213,7 +234,7 @@ pub(super) fn handle_not_promoted(
             next.source_gtid_set = None;
             next.commits_blocked = false;
             if let Some(intent) = promote_intent(run) {
-                lineage::record_promotion(&mut status.lineage, intent);
+                record_term(group, run, status, intent);
             }
         }
         return Verdict::Write(step);

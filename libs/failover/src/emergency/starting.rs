@@ -8,6 +8,7 @@ use bloodraven_types::{Epoch, EventReason, Group, Revision, RunId, SiteName, Tim
 use super::advice::suggest_from_status;
 use super::record::{add_event, clear_wait, record_wait};
 use crate::cache_topology::upgrade::upgraded_site;
+use crate::durability;
 use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
 use crate::ownership::forgotten;
 use crate::status::history;
@@ -69,6 +70,7 @@ pub(super) fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Emer
         lost_gtid: None,
         lost_transaction_count: None,
         ackers_heard: None,
+        wait_count: None,
         relay: None,
         promotion: None,
         dns: None,
@@ -115,6 +117,9 @@ pub(super) fn try_take_claim(
             Err(missing_lease_wait(group, lost.source.as_ref()))
         };
     }
+    if !is_chosen {
+        check_lone_primary(group, lost)?;
+    }
     check_cooldown(group, lost, now).map(|()| taken.status)
 }
 
@@ -123,6 +128,27 @@ fn describe_refusal(group: &Group, refused: &ClaimRefusal) -> String {
     match limit.filter(|_| matches!(refused, ClaimRefusal::Other { .. })) {
         Some(limit) => format!("{refused}; unless it is renewed, it expires after {limit} without a writer"),
         None => refused.to_string(),
+    }
+}
+
+/// Fails for a lone primary that may still renew its lease. No site could replace it, so a revocation would only stop the writes
+/// of the clients that reach it.
+fn check_lone_primary(group: &Group, lost: &PrimaryLost) -> Result<(), EmergencyWaiting> {
+    let may_renew = lost.cause == EmergencyCause::PrimaryUnreachable
+        && matches!(lost.lease, LeaseSight::Renewed | LeaseSight::Unknown);
+    let is_alone = |(site, server): &(&SiteName, _)| {
+        group.spec.wait_count().is_some() && durability::quorum(group, site, *server).is_none()
+    };
+    match lost.source.as_ref().zip(lost.source_server_uuid).filter(is_alone) {
+        Some((site, _)) if may_renew => Err(EmergencyWaiting {
+            reason: EmergencyWaitReason::AckersSilent,
+            detail: format!(
+                "\"{site}\" is alone, so it may have the only copy of acknowledged writes, and it keeps the write lease while it renews it; to lose nothing, \
+                 restore the controllers' connection to it; otherwise {}",
+                suggest_from_status(group, Some(site))
+            ),
+        }),
+        Some(_) | None => Ok(()),
     }
 }
 

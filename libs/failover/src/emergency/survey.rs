@@ -35,6 +35,7 @@ pub fn surveyed_site(site: &SiteSpec, probe: &ProbeOutcome, consent: Consent) ->
         role: site.role,
         source_server_uuid: only_channel.and_then(|channel| channel.source_uuid),
         harmless_gtid: None,
+        start_time: None,
         answer,
         consent,
         problems: None,

@@ -32,6 +32,7 @@ pub use crate::view::recorded::status_of;
 pub use annotations::is_paused;
 pub use memory::describe_missing_tables;
 pub use stall::Stall;
+pub(crate) use stall::limit as stall_limit;
 pub use tracker::{Inspection, Tracker};
 
 /// The values of `status.sites[].problems[].code`.

@@ -58,10 +58,10 @@ pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, set
         );
     }
     let is_blocked = crate::checks::preflight::wait_for_findings(&found).is_some();
-    if let Some(wait_count) = durability::wait_count(&group.spec).filter(|count| acknowledgers < *count && !is_blocked)
-    {
+    let floor = durability::floor(group);
+    if acknowledgers < floor && !is_blocked {
         let detail = format!(
-            "only {acknowledgers} of the sites could acknowledge the commits of \"{target}\", and spec.semiSync.waitCount is {wait_count}; resume \
+            "only {acknowledgers} of the sites could acknowledge the commits of \"{target}\", and the floor of spec.semiSync is {floor}; resume \
              or repair a site"
         );
         found.push(Finding::blocks(Check::SemiSyncAckMissing, detail));
@@ -75,7 +75,7 @@ pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, set
 /// writable. Under `SemiSync` it does not: the first replica's login would write, and wait for its own acknowledgement.
 pub fn is_source_login_equivalent(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> bool {
     let script = |site| settings.get(site)?.variables.get("init_connect");
-    durability::wait_count(&group.spec).is_none() && script(target).is_some() && script(source) == script(target)
+    group.spec.wait_count().is_none() && script(target).is_some() && script(source) == script(target)
 }
 
 /// The existing check that is closest to a problem. `Check` cannot grow while the previous release has to read it.

@@ -40,7 +40,7 @@ const STORAGE_MESSAGE: &str = "commits hang in the state \"waiting for handler c
      does not respond; check the server's error log and free space on its volumes";
 
 /// `spec.replication.maxCommitStallSeconds`, unless that is 0.
-fn limit(group: &Group) -> Option<Duration> {
+pub(crate) fn limit(group: &Group) -> Option<Duration> {
     let seconds = group
         .spec
         .replication
@@ -138,11 +138,14 @@ impl Stall {
     }
 
     pub(crate) fn message(&self, group: &Group) -> String {
-        if self.cause == CommitWait::Acknowledgement {
+        if self.cause == CommitWait::Acknowledgement && crate::durability::floor(group) == 0 {
+            "commits wait for semi-sync acknowledgements that do not arrive; the topology manager lowers the wait count, unless a failover, \
+             a restore or an automation hold prevents that".to_owned()
+        } else if self.cause == CommitWait::Acknowledgement {
             format!(
                 "commits wait for semi-sync acknowledgements that do not arrive; restore replication from this site. A statement such as ALTER USER \
                  would wait there too and block all logins, so before running one, or if replication cannot be restored, {}",
-                crate::durability::async_advice(group)
+                crate::durability::waiver_advice(group)
             )
         } else if self.cause == CommitWait::GlobalLock {
             "commits wait for the global read lock (FLUSH TABLES WITH READ LOCK); let the backup finish, or KILL its session".to_owned()

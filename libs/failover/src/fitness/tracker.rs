@@ -224,7 +224,7 @@ impl Tracker {
             self.history.record(monotonic, &executed);
             self.primary = Some(name.clone());
         }
-        let former_server = tail::replacing_failover(group, name).and_then(|run| run.source_server_uuid);
+        let former_server = tail::replacement_of(group, name).map(|(replaced, _)| replaced.server_uuid);
         let first_fence = before.as_ref().and_then(|before| before.fenced_at.clone());
         let fenced_at = first_fence.or_else(|| observation.is_fenced().then(|| executed.clone()));
         let has_committed = former_server.map(|server| {

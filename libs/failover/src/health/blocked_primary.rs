@@ -52,7 +52,8 @@ pub fn detect_loss(
             .unwrap_or_default()
     };
     // Without enough acknowledgers that can account for their transactions, the failover would wait after the fence.
-    if let Some(quorum) = durability::quorum(group, primary) {
+    if group.spec.wait_count().is_some() {
+        let quorum = durability::observed_quorum(group, primary)?;
         let heard = others().filter(|site| quorum.ackers.contains(&site.name) && relay_log(site).has_contacted_source);
         if heard.count() < quorum.needed {
             return None;
@@ -62,7 +63,7 @@ pub fn detect_loss(
         let replicas = others().filter(|site| site.name != target.name);
         let acknowledgers = replicas
             .filter(|site| durability::could_acknowledge(group, site, &fitness::recorded_problems(group, &site.name)));
-        acknowledgers.count() >= durability::wait_count(&group.spec).unwrap_or_default() as usize
+        acknowledgers.count() >= durability::floor(group) as usize
     };
     let is_ready = |site: &SiteSpec| {
         let status = fitness::status_of(group, &site.name);

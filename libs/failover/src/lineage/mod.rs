@@ -17,7 +17,7 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
-use crate::fitness;
+use crate::{durability, fitness};
 use crate::status::history;
 use crate::view::{primary, recorded};
 
@@ -192,11 +192,15 @@ impl<'a> History<'a> {
         !self.terms.is_empty()
     }
 
-    /// The transactions that the last primary is known to have taken over from other servers.
+    /// The transactions that the last primary is known to have taken over from other servers. If a count is recorded for it, also
+    /// its own from before its promotion: the promotion records that count before any member has them.
     pub fn inherited(&self) -> GtidSet {
         let last = self.terms.first();
         last.map_or_else(GtidSet::new, |last| {
-            last.start.without(last.primary.server_uuid.as_uuid())
+            match durability::recorded_count(self.group, last.primary.server_uuid) {
+                0 => last.start.without(last.primary.server_uuid.as_uuid()),
+                _ => last.start.clone(),
+            }
         })
     }
 

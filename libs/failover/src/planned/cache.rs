@@ -212,7 +212,7 @@ pub(super) fn handle_promoting(
             let Some(promotion) = &run.promotion else {
                 return end_inconsistent(group, run, "no pinned target in PromotingDragonfly", now);
             };
-            record_promotion_intent(&mut next, promotion.target_server_uuid, now);
+            record_promotion_intent(group, &mut next, promotion.target_server_uuid, now);
             Verdict::Write(Step::status(group, next))
         }
         Some(CacheFact::TakenOver(taken)) => record_takeover(group, run, dragonfly, takeover, &taken, now),
@@ -290,7 +290,7 @@ fn handle_failure(group: &Group, run: &PlannedFailover, failed: &CacheFailed, no
         )),
         (OnSyncTimeout::Proceed, Some(promotion)) => {
             let target_server_uuid = promotion.target_server_uuid;
-            record_promotion_intent(&mut next, target_server_uuid, now);
+            record_promotion_intent(group, &mut next, target_server_uuid, now);
             Verdict::Write(report_not_moved(Step::status(group, next), run, failed, announced))
         }
         (OnSyncTimeout::Proceed, None) => end_inconsistent(group, run, "no pinned target before the promotion", now),

@@ -9,6 +9,7 @@ use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
 
 use super::promoting;
+use crate::durability;
 use crate::lineage;
 use crate::ownership::claim;
 use crate::planned::follow_up;
@@ -249,6 +250,7 @@ pub(super) fn end_succeeded_with(group: &Group, run: &PlannedFailover, mut endin
             if let Some((promotion, fenced)) = run.promotion.as_ref().zip(record.promotion_gtid_executed.clone()) {
                 let entry = LineageEntry::new(record.target.clone(), promotion.target_server_uuid, fenced);
                 lineage::record_promotion(&mut status.lineage, entry);
+                durability::record_promotion(group, status, promotion.target_server_uuid, []);
             }
             history::store_failover_record(status, record);
         }

@@ -9,6 +9,7 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, ServerUuid, StepState,
 
 use super::ending::{end_inconsistent, roll_back};
 use crate::deadlines;
+use crate::durability;
 use crate::step::{CatchUpFact, DrainFact, FenceFact, Step, Verdict};
 
 pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
@@ -285,9 +286,9 @@ fn handle_caught_up(
         });
         next.message = "waiting for the target cache".to_owned();
         // The promotion comes after the cache phases, but the target's identity is pinned now.
-        next.promotion = Some(promotion_intent(&next, caught_up.target_server_uuid, now));
+        next.promotion = Some(promotion_intent(group, &next, caught_up.target_server_uuid, now));
     } else {
-        record_promotion_intent(&mut next, caught_up.target_server_uuid, now);
+        record_promotion_intent(group, &mut next, caught_up.target_server_uuid, now);
     }
     let message = format!("\"{}\" applied the fenced GTID set", run.target_site);
     let skipped = super::cache::record_skip(group, &mut next);
@@ -297,18 +298,29 @@ fn handle_caught_up(
 }
 
 /// Moves the run to `Promoting` and records the promotion intent (PF-PRO-01).
-pub(super) fn record_promotion_intent(run: &mut PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) {
-    run.promotion = Some(promotion_intent(run, target_server_uuid, now));
+pub(super) fn record_promotion_intent(
+    group: &Group,
+    run: &mut PlannedFailover,
+    target_server_uuid: ServerUuid,
+    now: Timestamp,
+) {
+    run.promotion = Some(promotion_intent(group, run, target_server_uuid, now));
     run.phase = Phase::Promoting;
     run.message = format!("promoting \"{}\"", run.target_site);
 }
 
-fn promotion_intent(run: &PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) -> Promotion {
+fn promotion_intent(group: &Group, run: &PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) -> Promotion {
     Promotion {
         state: StepState::Intended,
         intent_time: now,
         target_server_uuid,
         confirmation_time: None,
+        wait_count: durability::planned_opening_count(group, &run.target_site),
+        semi_sync_generation: group
+            .status
+            .semi_sync
+            .as_ref()
+            .and_then(|status| status.generation.clone()),
         warnings: run
             .fence
             .as_ref()

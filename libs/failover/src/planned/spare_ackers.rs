@@ -13,7 +13,7 @@ use crate::{durability, fitness};
 /// The sites to attach to the target, given the replicas that acknowledge the source's commits right now. Empty unless
 /// both the source and the target then have enough acknowledgers.
 pub fn choose<'a>(group: &'a Group, target: &SiteName, acknowledging: &BTreeSet<SiteName>) -> Vec<&'a SiteSpec> {
-    let needed = durability::wait_count(&group.spec).unwrap_or_default() as usize;
+    let needed = durability::planned_opening_count(group, target).unwrap_or_default() as usize;
     let is_reliable = |site: &&SiteSpec| {
         acknowledging.contains(&site.name)
             && durability::is_listed_acker(group, &site.name)

@@ -10,12 +10,13 @@
 
 use std::time::Duration;
 
-use bloodraven_types::annotation::TERMINATING_PRIMARY;
+use bloodraven_types::annotation::{TERMINATING_PRIMARY, TERMINATING_SITES};
 use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::record::DragonflySettings;
 use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
 
+use crate::durability;
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};
 use crate::status::availability;
@@ -36,6 +37,26 @@ pub const TARGET_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 pub fn is_primary_terminating(group: &Group) -> bool {
     let primary = primary::observed(group);
     primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
+}
+
+/// Whether the admission controller has seen that the site's pod is terminating.
+pub fn is_terminating(group: &Group, site: &SiteName) -> bool {
+    let sites = [TERMINATING_SITES, TERMINATING_PRIMARY]
+        .into_iter()
+        .filter_map(|name| group.annotation(name));
+    sites
+        .flat_map(|sites| sites.split(','))
+        .any(|name| name == site.as_str())
+}
+
+/// Whether commits may wait for a terminating replica, although the group can do without it. The topology manager is then about
+/// to remove it from the in-sync set, or to lower the wait count.
+fn is_awaited_member(group: &Group, primary: &SiteName, site: &SiteName) -> bool {
+    is_terminating(group, site)
+        && !is_terminating(group, primary)
+        && durability::may_change_count(group)
+        && !durability::lacks_ackers_without(group, site)
+        && durability::observed_quorum(group, primary).is_some_and(|quorum| quorum.ackers.contains(site))
 }
 
 /// The deployment holds that a planned failover waits for. No hold can keep a terminating primary running.
@@ -98,7 +119,9 @@ pub fn stop_delay(group: &Group, site: &SiteName) -> Duration {
         };
     }
     let mut others = group.spec.sites.iter().filter(|other| other.name != *site);
-    if primary == Some(site) && others.any(|other| other.role == SiteRole::PrimaryCandidate) {
+    if primary == Some(site) && others.any(|other| other.role == SiteRole::PrimaryCandidate)
+        || primary.is_some_and(|primary| is_awaited_member(group, primary, site))
+    {
         HANDOVER_START_TIMEOUT
     } else {
         Duration::ZERO

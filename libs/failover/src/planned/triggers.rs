@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bloodraven_types::annotation::{
-    CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY,
+    CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY, TERMINATING_SITES,
 };
 use bloodraven_types::scheduled_failover::ScheduledFailover;
 use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
@@ -63,6 +63,11 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Tim
     let mut trigger = Trigger::default();
     if group.annotation(TERMINATING_PRIMARY) != source.map(SiteName::as_str) {
         trigger = trigger.with(TERMINATING_PRIMARY, source.map(SiteName::to_string));
+    }
+    let names: Vec<&str> = terminating.iter().map(SiteName::as_str).collect();
+    let names = Some(names.join(",")).filter(|names| !names.is_empty() && group.spec.wait_count().is_some());
+    if group.annotation(TERMINATING_SITES) != names.as_deref() {
+        trigger = trigger.with(TERMINATING_SITES, names);
     }
     if source.is_some()
         && can_request(group)

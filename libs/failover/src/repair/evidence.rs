@@ -69,13 +69,19 @@ pub fn may_discard_relay_log(
     });
     let is_redundant = log.unapplied.is_empty()
         || !ackers.contains(log.site)
-        || copies.count() >= durability::wait_count(&group.spec).unwrap_or_default() as usize;
+        || copies.count()
+            >= durability::observed_quorum(group, log.primary)
+                .map_or(durability::floor(group), |quorum| quorum.wait_count) as usize;
     match reason {
         // No failover could recover the transactions from this copy. Fetching them again makes a usable one.
         DiscardReason::Unreadable => true,
         DiscardReason::Divergent(divergent) => rejoin::may_discard_received(group, log.site, divergent),
         // This copy cannot be applied, no other site will make one, and nothing commits until this site is repointed.
-        DiscardReason::CannotChangeSource => is_redundant || durability::lacks_ackers_without(group, log.site),
+        DiscardReason::CannotChangeSource => {
+            is_redundant
+                || durability::lacks_ackers_without(group, log.site)
+                || durability::will_run_alone_without(group, log.site)
+        }
         DiscardReason::Reconfiguration => is_redundant,
     }
 }

@@ -85,7 +85,11 @@ pub fn suspended_delay(group: &Group, site: &SiteName, now: Timestamp) -> Option
 
 /// Whether sites rejoin without an administrator.
 pub fn is_automatic(group: &Group) -> bool {
-    group.spec.replication.rejoin == Some(RejoinPolicy::Automatic)
+    match group.spec.replication.rejoin {
+        Some(policy) => policy == RejoinPolicy::Automatic,
+        // The primary of two sites would stay alone after every crash.
+        None => group.spec.wait_count().is_some() && group.spec.min_wait_count() == 0,
+    }
 }
 
 /// The Event to emit if a site's recovery state differs from the recorded one. A recorded state has already been
@@ -99,11 +103,17 @@ pub fn recovery_event(
     match (known, now.recovery_state) {
         (_, Some(RecoveryState::RecoveryBlocked)) => {
             let set = now.divergent_gtid.as_deref().unwrap_or_default();
-            if before.and_then(|before| before.divergent_gtid.as_deref()) == Some(set) {
+            let tail = now.divergent_tail.unwrap_or(DivergentTail::AcknowledgedPossible);
+            // An Event that called the transactions unacknowledged must not remain the last word.
+            let is_reported = |before: &SiteStatus| {
+                before.divergent_gtid.as_deref() == Some(set)
+                    && (tail == DivergentTail::NeverAcknowledged
+                        || before.divergent_tail != Some(DivergentTail::NeverAcknowledged))
+            };
+            if before.is_some_and(is_reported) {
                 return None;
             }
             let count = now.divergent_transaction_count.unwrap_or_default();
-            let tail = now.divergent_tail.unwrap_or(DivergentTail::AcknowledgedPossible);
             let message = format!(
                 "site \"{}\" has {count} that primary \"{primary}\" lacks ({tail}): {set}; the site is \
                  left unchanged until it is recloned",

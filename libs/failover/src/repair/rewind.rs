@@ -7,11 +7,11 @@
 //! are never assigned again.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{DivergentTail, Durability, EmergencyWaitReason};
+use bloodraven_types::enums::{DivergentTail, EmergencyWaitReason};
 use bloodraven_types::{Group, RunId, ServerUuid, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 
 use super::rejoin::is_automatic;
-use super::tail::replacing_failover;
+use super::tail::replacement_of;
 use crate::view::primary;
 use crate::{emergency, fitness, restore, standby};
 
@@ -40,26 +40,23 @@ pub enum StartDecision {
 }
 
 impl Fork {
-    /// The fork at which the latest failover replaced the site, if the status has the successor's GTID set.
+    /// The fork at which a failover replaced the site, if the status has the successor's GTID set.
     pub fn of(group: &Group, site: &SiteName) -> Option<Self> {
-        let run = replacing_failover(group, site)?;
-        let mut lineage = group.status.lineage.iter().take(1);
-        let promotion = lineage.find(|entry| Some(entry.server_uuid) == run.target_server_uuid)?;
-        let end = run.result.as_ref()?.completion_time;
+        let (replaced, history) = replacement_of(group, site)?;
         Some(Self {
-            run_id: run.run_id,
-            history: promotion.gtid_executed.parse().ok()?,
-            next_server_uuid: run.source_server_uuid?.after_rewind(),
-            fenced_by: end.after(group.spec.sidecar.lease_timeout.get()),
+            run_id: replaced.run_id,
+            history: history?.parse().ok()?,
+            next_server_uuid: replaced.server_uuid.after_rewind(),
+            fenced_by: replaced.promotion_time.after(group.spec.sidecar.lease_timeout.get()),
         })
     }
 }
 
 /// Decides on a group that was read after the server had stopped.
 pub fn decide_start(group: &Group, site: &SiteName) -> StartDecision {
-    if !is_automatic(group) || group.spec.durability != Durability::SemiSync {
+    if !is_automatic(group) || group.spec.wait_count().is_none() {
         return StartDecision::Unchanged(
-            "a rewind needs spec.replication.rejoin: Automatic and spec.durability: SemiSync",
+            "a rewind needs spec.replication.rejoin: Automatic and semi-synchronous replication",
         );
     }
     if fitness::is_paused(group, site) {
@@ -119,7 +116,7 @@ fn obstacle_to_succession(group: &Group, site: &SiteName) -> Option<&'static str
 pub fn tail_to_save<'a>(group: &'a Group, site: &SiteName) -> Option<&'a str> {
     let status = fitness::status_of(group, site)?;
     let is_due =
-        status.divergent_tail == Some(DivergentTail::NeverAcknowledged) && replacing_failover(group, site).is_some();
+        status.divergent_tail == Some(DivergentTail::NeverAcknowledged) && replacement_of(group, site).is_some();
     // A reclone has begun, and its mark is in no log.
     let is_marked = |errant: &str| {
         errant

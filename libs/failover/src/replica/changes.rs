@@ -82,7 +82,7 @@ fn create_channel(group: &Group, site: &SiteName, source: &SiteSpec) -> Vec<Chan
 /// is started first.
 pub fn resume(group: &Group, site: &SiteName, new_source: Option<&SiteSpec>) -> Vec<Change> {
     let mut changes = new_source.map_or_else(Vec::new, |source| create_channel(group, site, source));
-    if durability::wait_count(&group.spec).is_some() {
+    if group.spec.wait_count().is_some() {
         changes.extend(acknowledge_if_listed(group, site));
         changes.extend([Change::StartReceiver, Change::StopWaiting]);
     }

@@ -3,6 +3,7 @@
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::{Group, Phase, RunId, RunRef, SiteName, SiteSpec};
 
+use super::record::RecordChange;
 use crate::durability::{self, AckDuty};
 use crate::fitness;
 use crate::ownership::claim::{self, Claim};
@@ -16,8 +17,8 @@ pub enum Mandate {
     Unclaimed,
     /// This run has promoted the source, and nothing else has taken the claim.
     AfterPromotion(RunRef),
-    /// The source is the primary, and the claim has the same holder as when the pass began. Under a tool's claim, only the
-    /// changes that let hanging commits complete are made. The site is not the head of a standby, whose commits must not wait.
+    /// The source is the primary, and nobody has taken the claim since the pass began. Under a tool's claim, only the
+    /// wait count is changed, and hanging commits are helped. The site is not the head of a standby, whose commits must not wait.
     SemiSync,
     /// The site is the head of a standby, the claim is free, and `spec.source` is unchanged.
     Head,
@@ -57,6 +58,12 @@ impl Desired<'_> {
         durability::ack_duty(self.group, &self.source.name, self.site)
     }
 
+    /// The write that must precede enabling the site's acknowledgements. It stops a pass that found them disabled, and is about to
+    /// exclude the site. A failover's claim has stopped such a pass already.
+    pub fn admission(&self) -> Option<RecordChange> {
+        matches!(self.mandate, Mandate::Unclaimed | Mandate::SemiSync).then(|| RecordChange::Admit(self.name().clone()))
+    }
+
     /// Whether the mandate holds in this version of the group.
     pub fn is_allowed_by(&self, group: &Group) -> bool {
         let (holder, source) = (claim::holder(group), Some(&self.source.name));
@@ -66,7 +73,8 @@ impl Desired<'_> {
             // A renewal can move the claim to this site.
             Mandate::SemiSync => {
                 holder == claim::holder(self.group)
-                    && primary::observed(group) == source
+                    && group.epoch() == self.group.epoch()
+                    && primary::current(group) == source
                     && !standby::is_head(group, self.name())
                     && (holder == Claim::Free || !is_claimed_site(group, self.name()))
             }

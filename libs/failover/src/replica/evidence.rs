@@ -59,20 +59,36 @@ pub enum Read {
     },
     HasTables,
     RelayLog,
-    Peers {
+    HoldsLease {
+        server: ServerUuid,
+    },
+    Members {
         sites: Vec<SiteName>,
+        /// Each site gets up to a second to receive these transactions.
+        barrier: GtidSet,
     },
 }
 
 /// The source's acknowledgers, and its transactions after they were counted.
 #[derive(Clone, Debug)]
 pub struct SourceState {
-    /// The number of semi-sync clients.
-    pub clients: u64,
+    /// The source side of semi-sync.
+    pub semi_sync: Option<SemiSyncSource>,
     /// `server_uuid`.
     pub server: ServerUuid,
-    /// `gtid_executed`.
-    pub executed: GtidSet,
+    /// `gtid_owned`, and then `gtid_executed`. A client may have seen a commit succeed that is only in the former.
+    pub barrier: GtidSet,
+}
+
+/// The state of another member of the in-sync set.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The site.
+    pub site: SiteName,
+    /// Its server's state.
+    pub server: ServerView,
+    /// Its semi-sync settings and start time, read afterwards.
+    pub semi_sync: SemiSync,
 }
 
 /// The results of a stage's reads. They are about the site, unless their names say otherwise.
@@ -121,8 +137,10 @@ pub struct Evidence {
     pub has_tables: Option<bool>,
     /// The applier's limit, and the files ahead of it.
     pub relay_log: Option<RelayLogFiles>,
-    /// The state of those of the sites that respond.
-    pub peers: Option<Vec<ServerView>>,
+    /// Whether the server holds the write lease, or the group has none.
+    pub holds_lease: Option<bool>,
+    /// The state of those of the sites that respond quickly.
+    pub members: Option<Vec<Member>>,
 }
 
 impl Evidence {
@@ -161,6 +179,14 @@ impl Evidence {
 
     pub(super) fn semi_sync(&self) -> Result<SemiSync, Read> {
         self.semi_sync.ok_or(Read::SemiSync)
+    }
+
+    pub(super) fn source_state(&self) -> Result<&SourceState, Read> {
+        self.source_state.as_ref().ok_or(Read::SourceState)
+    }
+
+    pub(super) fn commits(&self) -> Result<&CommitActivity, Read> {
+        self.commits.as_ref().ok_or(Read::Commits)
     }
 
     /// The transactions in `harmless` do not count as a divergence.

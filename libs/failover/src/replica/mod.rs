@@ -31,8 +31,8 @@ mod step;
 
 pub use changes::{Change, Endpoint};
 pub use desired::{Desired, Mandate};
-pub use evidence::{Evidence, Read, SourceState};
-pub use record::RecordChange;
+pub use evidence::{Evidence, Member, Read, SourceState};
+pub use record::{Generation, RecordChange};
 pub use result::ConvergenceResult;
 pub use semi_sync::{Acknowledger, Commits};
 pub use source::{Convergence, FencedSource, Follow, Spare, sites_to_repoint};

@@ -66,6 +66,8 @@ pub enum Action {
     ReleaseCommits(GtidSet),
     /// Writes the status, on the condition that the mandate holds.
     Record(RecordChange),
+    /// Removes the annotation that waives the floor.
+    EndWaiver,
     /// Starts the backoff. Over a slow link a receiver needs many seconds to connect, and every pass would restart it.
     CountRestart,
     /// Waits.

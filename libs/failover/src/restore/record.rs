@@ -65,8 +65,8 @@ pub fn participants(group: &Group) -> impl Iterator<Item = &SiteSpec> {
 /// The primary keeps its role if it can. Fails if the restored group could not commit.
 pub fn choose_primary(group: &Group) -> Result<&SiteSpec, Refusal> {
     let ackers = participants(group).filter(|site| site.role.may_acknowledge()).count();
-    if durability::wait_count(&group.spec).is_some_and(|count| ackers <= count as usize) {
-        return Err(Refusal::TooFewAckers(durability::async_advice(group)));
+    if ackers > 0 && ackers <= durability::floor(group) as usize {
+        return Err(Refusal::TooFewAckers(durability::waiver_advice(group)));
     }
     let rank = |site: &&SiteSpec| {
         let mut problems = fitness::recorded_problems(group, &site.name);
@@ -87,7 +87,7 @@ pub fn dispensable(group: &Group) -> Vec<&SiteName> {
     let Some((restore, primary)) = restore::unfinished(group).zip(choose_primary(group).ok()) else {
         return Vec::new();
     };
-    let mut ackers = 0..durability::wait_count(&group.spec).unwrap_or_default();
+    let mut ackers = 0..durability::floor(group);
     (restore.deferred.iter())
         .filter_map(|deferred| participants(group).find(|site| site.name == deferred.site))
         .filter(|site| site.name != primary.name)

@@ -97,10 +97,10 @@ pub fn find_obstacle(group: &Group, head: &SiteName) -> Option<String> {
             && durability::is_acknowledging(group, &site.name)
             && durability::is_listed_acker(group, &site.name)
     });
-    (ackers.count() < durability::wait_count(&group.spec).unwrap_or_default() as usize).then(|| {
+    (ackers.count() < durability::floor(group) as usize).then(|| {
         format!(
             "too few sites would acknowledge commits; wait for them, or {}",
-            durability::async_advice(group)
+            durability::waiver_advice(group)
         )
     })
 }

@@ -325,24 +325,48 @@ fn degraded_condition(group: &Group) -> ConditionState {
     if let Some(message) = describe_blocked_commits(&sites, primary) {
         return is(code::COMMITS_BLOCKED, message);
     }
+    if durability::is_alone(group) {
+        let cause = Some(&silent)
+            .filter(|silent| !silent.is_empty())
+            .map(|silent| format!("unreachable sites: {}", format_site_list(silent)));
+        let cause = cause
+            .or_else(|| describe_unfit_site(group, &sites, primary))
+            .or_else(|| describe_replica_problem(group, &sites, primary).map(|(_, message)| message));
+        let cause = cause.map(|cause| format!("; {cause}")).unwrap_or_default();
+        return is(
+            "PrimaryAlone",
+            format!(
+                "\"{primary}\" is alone: its writes have no second copy, and no site replaces it automatically{cause}"
+            ),
+        );
+    }
     if !silent.is_empty() {
         return is("Degraded", format!("unreachable sites: {}", format_site_list(&silent)));
     }
     if let Some(message) = describe_unfit_site(group, &sites, primary) {
         return is("SiteUnfit", message);
     }
-    let limit = u64::from(group.spec.replication.max_lag_seconds);
-    needed_replicas(&sites, primary)
-        .find_map(|(spec, site)| {
-            let (reason, what) = replica_problem(site, limit)?;
-            Some(is(reason, format!("\"{}\" {what}", spec.name)))
-        })
+    describe_replica_problem(group, &sites, primary)
+        .map(|(reason, message)| is(reason, message))
         .or_else(|| encryption::describe_missing_key(group).map(|message| is("EncryptionKeyMissing", message)))
         .unwrap_or(ConditionState {
             holds: false,
             reason: "Healthy",
             message: String::new(),
         })
+}
+
+/// The reason and the message for the first replica that is unhealthy.
+fn describe_replica_problem(
+    group: &Group,
+    sites: &[ObservedSite<'_>],
+    primary: &SiteName,
+) -> Option<(&'static str, String)> {
+    let limit = u64::from(group.spec.replication.max_lag_seconds);
+    needed_replicas(sites, primary).find_map(|(spec, site)| {
+        let (reason, what) = replica_problem(site, limit)?;
+        Some((reason, format!("\"{}\" {what}", spec.name)))
+    })
 }
 
 fn describe_blocked_commits(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option<String> {

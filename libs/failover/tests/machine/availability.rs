@@ -159,6 +159,6 @@ fn a_stalled_acknowledger_is_unavailable() {
     let mut group = groups::orders();
     groups::status_of(&mut group, FRA).problems = vec![SiteProblem::new(code::RECEIVER_STALLED, &[], "stalled")];
     assert!(is_available(&group, FRA));
-    group.spec.durability = Durability::SemiSync;
+    group.spec.durability = Some(Durability::SemiSync);
     assert!(!is_available(&group, FRA));
 }

@@ -1,7 +1,7 @@
 //! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
 //! primary is lost.
 
-use bloodraven_failover::durability::{CONFIRMED_BY_SHUTDOWN, ackers_to_stop, quorum, with_acker_listed};
+use bloodraven_failover::durability::{CONFIRMED_BY_SHUTDOWN, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target, waits_for_shutdown};
 use bloodraven_failover::planned::spare_ackers::{abandoned_targets, hand_over};
 use bloodraven_failover::replica::RecordChange;
@@ -17,7 +17,7 @@ use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, se
 /// A group in which commits on `iad` wait for `wait_count` of `pdx` and `fra`.
 fn semi_sync_group(wait_count: u32) -> Group {
     let mut group = groups::orders();
-    group.spec.durability = Durability::SemiSync;
+    group.spec.durability = Some(Durability::SemiSync);
     group.spec.semi_sync.wait_count = wait_count;
     group.status.semi_sync = Some(SemiSyncStatus {
         ackers: vec![site(FRA), site(IAD), site(PDX)],
@@ -25,7 +25,7 @@ fn semi_sync_group(wait_count: u32) -> Group {
             server_uuid: server(IAD),
             wait_count,
         }),
-        excluded: Vec::new(),
+        ..SemiSyncStatus::default()
     });
     group
 }
@@ -33,8 +33,9 @@ fn semi_sync_group(wait_count: u32) -> Group {
 /// All but `waitCount − 1` ackers must be stopped, excluding the primary and using the smaller of the applied and the
 /// requested count. spec: X-LEASE-01
 #[test]
-fn the_ackers_to_stop_depend_on_the_wait_count() {
-    let needed = |group: &Group| quorum(group, &site(IAD)).map(|quorum| (quorum.ackers.len(), quorum.needed));
+fn the_quorum_depend_on_the_wait_count() {
+    let needed =
+        |group: &Group| quorum(group, &site(IAD), server(IAD)).map(|quorum| (quorum.ackers.len(), quorum.needed));
     assert_eq!(needed(&semi_sync_group(1)), Some((2, 2)));
     assert_eq!(needed(&semi_sync_group(2)), Some((2, 1)));
     let mut lowered = semi_sync_group(2);
@@ -47,8 +48,8 @@ fn the_ackers_to_stop_depend_on_the_wait_count() {
     not_set_up.status.semi_sync = None;
     assert_eq!(
         needed(&not_set_up),
-        Some((2, 2)),
-        "without a record every eligible site may have acknowledged"
+        None,
+        "without a record, commits may not have waited"
     );
     let mut excluded = semi_sync_group(1);
     excluded.status.semi_sync = excluded
@@ -58,7 +59,7 @@ fn the_ackers_to_stop_depend_on_the_wait_count() {
         .map(|status| bloodraven_failover::durability::with_site_excluded(&excluded, status, &site(FRA)));
     assert_eq!(needed(&excluded), Some((1, 1)));
     let mut asynchronous = semi_sync_group(1);
-    asynchronous.spec.durability = Durability::Async;
+    asynchronous.spec.durability = Some(Durability::Async);
     assert_eq!(needed(&asynchronous), None, "no commit waits for an acker any more");
 }
 
@@ -66,17 +67,13 @@ fn the_ackers_to_stop_depend_on_the_wait_count() {
 #[test]
 fn stopping_ackers_does_not_stop_another_server() {
     let group = semi_sync_group(1);
-    assert!(ackers_to_stop(&group, &site(IAD), server(IAD)).is_some());
+    assert!(quorum(&group, &site(IAD), server(IAD)).is_some());
     assert_eq!(
-        ackers_to_stop(&group, &site(IAD), server(AMS)),
+        quorum(&group, &site(IAD), server(AMS)),
         None,
         "another server at the site"
     );
-    assert_eq!(
-        ackers_to_stop(&group, &site(PDX), server(PDX)),
-        None,
-        "promoted a moment ago"
-    );
+    assert_eq!(quorum(&group, &site(PDX), server(PDX)), None, "promoted a moment ago");
 }
 
 /// A survey after the loss of `iad`. The sites in `answers` have received the given number of its transactions; the
@@ -176,7 +173,7 @@ fn the_target_fetches_transactions_from_another_acker() {
 fn surviving_transactions_are_fetched_from_any_site() {
     let fetched = |change: &dyn Fn(&mut Group, &mut Surveyed)| {
         let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 90)]);
-        (group.spec.durability, group.status.semi_sync) = (Durability::Async, None);
+        (group.spec.durability, group.status.semi_sync) = (Some(Durability::Async), None);
         set_executed(&mut surveyed, FRA, &gtids(IAD, "1-92"));
         change(&mut group, &mut surveyed);
         match choose_target(&group, &surveyed, true, None).choice {
@@ -421,7 +418,9 @@ fn a_target_is_abandoned_only_if_it_was_never_promoted() {
 #[test]
 fn a_new_run_inherits_only_abandoned_spares() {
     let inherited = |world: &World| {
-        let group = RecordChange::Spares(world.run().run_id, vec![site(FRA)]).apply(&world.group);
+        let group = RecordChange::Spares(world.run().run_id, vec![site(FRA)])
+            .apply(&world.group)
+            .unwrap();
         let mut next = World::at_phase(Phase::Admitting).group.status.clone();
         let run = next.planned_failover.as_mut().unwrap();
         (run.run_id, run.target_site) = (bloodraven_types::RunId::UNKNOWN, site(IAD));

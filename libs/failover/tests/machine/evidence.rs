@@ -37,7 +37,8 @@ fn a_filtered_binary_log_is_no_evidence() {
 /// Whether a `SemiSync` primary whose disk hangs is failed over, after a change to one replica's channel.
 fn is_failed_over(replica: &str, change: impl Fn(&mut Channel)) -> bool {
     let mut group = groups::orders();
-    (group.spec.durability, group.spec.write_lease.enabled) = (Durability::SemiSync, true);
+    (group.spec.durability, group.spec.write_lease.enabled) = (Some(Durability::SemiSync), true);
+    groups::set_in_sync(&mut group, IAD, &[PDX, FRA]);
     let mut tracker = Tracker::new(&group);
     for time in [0, 10].map(Duration::from_secs) {
         let commits = CommitActivity {

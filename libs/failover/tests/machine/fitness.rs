@@ -428,7 +428,7 @@ fn only_a_reset_of_the_binary_log_counts() {
 #[test]
 fn the_last_acknowledger_is_not_recloned() {
     let mut group = groups::orders();
-    group.spec.durability = Durability::SemiSync;
+    group.spec.durability = Some(Durability::SemiSync);
     let request = RecloneRequest::parse("pdx:confirm=orders").unwrap();
     for has_other in [false, true] {
         groups::status_of(&mut group, PDX).replicating = true;
@@ -515,7 +515,7 @@ fn a_full_replica_is_named_by_the_primary() {
             message.contains("the disk is full or does not respond at \"pdx\";"),
             "{message}"
         );
-        assert!(!message.contains("kubectl patch"), "{message}");
+        assert!(!message.contains("do not arrive"), "{message}");
     }
 }
 
@@ -528,7 +528,7 @@ fn a_slow_replica_is_not_called_full() {
             monitor.poll(name, count, ServerSettings::default(), Some(CommitWait::Storage));
         });
         assert!(
-            message.contains("kubectl patch") && !message.contains("disk"),
+            message.contains("do not arrive") && !message.contains("disk"),
             "{message}"
         );
     }
@@ -563,7 +563,7 @@ fn a_blocked_primary_cannot_be_a_donor() {
         groups::status_of(&mut monitor.group, FRA).replicating = has_replica;
         reclone::evaluate_request(&monitor.group, &request, "topology-manager 1")
     };
-    assert!(matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("Async")));
+    assert!(matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("only donor")));
     assert!(matches!(ask(true), RequestDecision::Begin));
 }
 

@@ -36,14 +36,14 @@ impl Scene {
     fn new(durability: Durability) -> Self {
         let mut group = groups::orders();
         group.spec.write_lease.enabled = true;
-        group.spec.durability = durability;
+        group.spec.durability = Some(durability);
         group.status.semi_sync = (durability == Durability::SemiSync).then(|| SemiSyncStatus {
             ackers: [IAD, PDX, FRA].map(site).to_vec(),
-            excluded: Vec::new(),
             in_force: Some(SemiSyncInForce {
                 server_uuid: server(IAD),
                 wait_count: 1,
             }),
+            ..SemiSyncStatus::default()
         });
         groups::status_of(&mut group, IAD).gtid_executed = Some(gtids(IAD, "1-200"));
         Self {

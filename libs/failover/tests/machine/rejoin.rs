@@ -35,7 +35,8 @@ fn run(group: &mut Group) -> &mut EmergencyFailover {
 /// `pdx` has replaced `iad`, which has three more transactions and has saved them.
 fn replaced(change: Change) -> Group {
     let mut group = group_after_emergency(&[PDX, FRA], "");
-    (group.spec.durability, group.spec.replication.rejoin) = (Durability::SemiSync, Some(RejoinPolicy::Automatic));
+    (group.spec.durability, group.spec.replication.rejoin) =
+        (Some(Durability::SemiSync), Some(RejoinPolicy::Automatic));
     group
         .spec
         .sites
@@ -77,7 +78,8 @@ fn a_rewind_needs_the_whole_proof() {
 /// Whether the crashed primary `iad` of a healthy group waits for a successor after this change.
 fn waits_for_successor(change: Change) -> bool {
     let mut group = groups::orders();
-    (group.spec.durability, group.spec.replication.rejoin) = (Durability::SemiSync, Some(RejoinPolicy::Automatic));
+    (group.spec.durability, group.spec.replication.rejoin) =
+        (Some(Durability::SemiSync), Some(RejoinPolicy::Automatic));
     group.spec.write_lease.enabled = true;
     group.status.lineage = vec![LineageEntry::new(site(IAD), server(IAD), gtids(IAD, "1"))];
     group.status.semi_sync = from_value(json!({ "ackers": [PDX, FRA] })).unwrap();
@@ -148,7 +150,7 @@ fn later_commits_change_the_class_of_a_tail() {
 /// A replica that received part of the saved tail is recloned too, and before the server that it still replicates from.
 #[test]
 fn a_replica_with_the_saved_tail_goes_first() {
-    let mut group = replaced(|group| group.spec.durability = Durability::Async);
+    let mut group = replaced(|group| group.spec.durability = Some(Durability::Async));
     let source = group.site(&site(IAD)).map(|own| format!("{}:{}", own.host, own.port));
     group.status.sites[2].source_host = source;
     for (received, expected) in [("101", Some(site(FRA))), ("101-104", None)] {

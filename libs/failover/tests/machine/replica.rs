@@ -2,7 +2,9 @@
 
 use bloodraven_failover::durability::{self, AckDuty};
 use bloodraven_failover::fitness::code;
-use bloodraven_failover::replica::{Acknowledger, Action, Change, Convergence, Desired, Mandate, RecordChange, Spare};
+use bloodraven_failover::replica::{
+    Acknowledger, Action, Change, Convergence, Desired, Generation, Mandate, RecordChange, Spare,
+};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, Durability};
 use bloodraven_types::fitness::SiteProblem;
@@ -37,13 +39,15 @@ const TABLE: [(&str, &str, &str, &str); 16] = [
 /// A `SemiSync` group whose status agrees with this duty of `fra`.
 fn group(duty: AckDuty) -> Group {
     let mut group = groups::orders();
-    group.spec.durability = Durability::SemiSync;
+    group.spec.durability = Some(Durability::SemiSync);
     for name in [IAD, PDX, FRA] {
         group = RecordChange::List {
             site: site(name),
             is_enabled: false,
+            server: None,
         }
-        .apply(&group);
+        .apply(&group)
+        .unwrap();
     }
     match duty {
         AckDuty::Acknowledge => return group,
@@ -54,7 +58,9 @@ fn group(duty: AckDuty) -> Group {
         durability::ack_duty(&group, &site(IAD), group.site(&site(FRA)).unwrap()),
         duty
     );
-    RecordChange::Exclude(site(FRA)).apply(&group)
+    RecordChange::Exclude(site(FRA), Generation::of(&group))
+        .apply(&group)
+        .unwrap()
 }
 
 fn replica(group: Group, state: &str) -> Replica {
@@ -258,8 +264,10 @@ fn acknowledgements_follow_the_duty() {
             let listed = RecordChange::List {
                 site: site(FRA),
                 is_enabled: false,
+                server: None,
             }
-            .apply(&group(duty));
+            .apply(&group(duty))
+            .unwrap();
             let mut replica = replica(listed, state);
             replica.acknowledges = duty != AckDuty::Acknowledge;
             replica.witnesses.extend(has_substitute.then(|| (site(PDX), history())));
@@ -297,7 +305,7 @@ fn only_a_recorded_spare_returns_with_a_forced_write() {
         (RunId::UNKNOWN, FRA, ""),
     ] {
         let mut replica = replica(
-            RecordChange::Spares(run, vec![site(name)]).apply(&world.group),
+            RecordChange::Spares(run, vec![site(name)]).apply(&world.group).unwrap(),
             "chained errant",
         );
         let result = replica.run(Mandate::Unclaimed, Convergence::default()).unwrap();

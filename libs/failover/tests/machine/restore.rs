@@ -36,7 +36,7 @@ fn group(paused: &str) -> Group {
         .annotations
         .insert(annotation::PAUSED_SITES.to_owned(), paused.to_owned());
     group.spec.sites = from_value(json!(sites)).unwrap();
-    (group.spec.durability, group.spec.write_lease.enabled) = (Durability::SemiSync, true);
+    (group.spec.durability, group.spec.write_lease.enabled) = (Some(Durability::SemiSync), true);
     group.status = from_value(json!({ "lineage": lineage })).unwrap();
     group
 }
@@ -97,7 +97,7 @@ fn the_primary_must_be_able_to_commit() {
     assert_eq!(choose(group("pdx")).unwrap(), "iad");
     let mut alone = group("pdx,iad");
     assert_eq!(choose(alone.clone()), None);
-    alone.spec.durability = Durability::Async;
+    alone.spec.durability = Some(Durability::Async);
     assert_eq!(choose(alone).unwrap(), "ord");
 }
 
@@ -208,7 +208,7 @@ fn writes_wait_only_for_the_sites_that_commits_need() {
     restoring.annotations = group("ord").annotations.clone();
     assert!(dispensable(&restoring).is_empty());
     restoring.annotations.clear();
-    restoring.spec.durability = Durability::Async;
+    restoring.spec.durability = Some(Durability::Async);
     assert_eq!(dispensable(&restoring), ["ord", "iad"]);
     channels[0].tls.mode = TlsMode::VerifyIdentity;
     assert!(dispensable(&begun(claimed(group("")), MARKER, &channels)).is_empty());

@@ -14,7 +14,7 @@ use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 /// A group whose lost primary, `iad`, waited for acknowledgements.
 fn after_loss(durability: Durability, excluded: &[&str]) -> Group {
     let mut group = EmergencyFixture::at_phase(EmergencyPhase::Surveying).group;
-    group.spec.durability = durability;
+    group.spec.durability = Some(durability);
     group.status.semi_sync = Some(SemiSyncStatus {
         ackers: vec![site(PDX)],
         excluded: excluded.iter().map(|name| site(name)).collect(),
@@ -22,6 +22,7 @@ fn after_loss(durability: Durability, excluded: &[&str]) -> Group {
             server_uuid: server(IAD),
             wait_count: 1,
         }),
+        ..SemiSyncStatus::default()
     });
     group
 }

@@ -12,7 +12,7 @@ use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{Group, SiteName, SiteRole};
 
 use crate::kit::emergency::EmergencyFixture;
-use crate::kit::{FRA, IAD, PDX, gtids, server, servers, site};
+use crate::kit::{FRA, IAD, PDX, groups, gtids, server, servers, site};
 
 const SITES: [&str; 3] = [IAD, PDX, FRA];
 const MAX_PRIMARIES: usize = 3;
@@ -85,13 +85,16 @@ impl World {
     /// The group after the loss of its primary, whose commits since its promotion no probe has seen.
     fn group(&self, durability: Durability) -> Group {
         let mut group = EmergencyFixture::at_phase(EmergencyPhase::Surveying).group;
-        group.spec.durability = durability;
+        group.spec.durability = Some(durability);
         group.spec.sites.truncate(3);
         group.spec.sites[self.candidates - 1].role = SiteRole::PrimaryCandidate;
         let entry = |(at, length): &(usize, usize)| {
             LineageEntry::new(site(SITES[*at]), server(SITES[*at]), text(&self.history()[..*length]))
         };
         group.status.lineage = self.promotions.iter().rev().map(entry).collect();
+        if durability == Durability::SemiSync {
+            groups::set_in_sync(&mut group, SITES[self.primary()], &SITES);
+        }
         let run = group.status.emergency.as_mut().unwrap();
         run.source_site = Some(site(SITES[self.primary()]));
         run.source_server_uuid = Some(server(SITES[self.primary()]));

@@ -306,6 +306,7 @@ fn the_heads_applier_waits_for_no_acknowledgement() {
                 semi_sync: Some(SemiSync {
                     source: Some(source),
                     replica: None,
+                    server: None,
                 }),
                 settings: Some(Vec::new()),
                 relay_log: Some(relay_log(&[])),
@@ -368,6 +369,7 @@ fn the_applier_passes_only_compared_files() {
             semi_sync: Some(SemiSync {
                 source: None,
                 replica: None,
+                server: None,
             }),
             settings: Some(Vec::new()),
             has_no_data_changes: Some(false),

@@ -102,6 +102,7 @@ fn surveyed_sites() -> Vec<SurveyedSite> {
         role,
         answer,
         consent,
+        start_time: None,
         problems: None,
         purged: None,
         replication_login_error: None,
@@ -176,6 +177,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
         run_id: run_id(),
         revision: Revision::new(3),
         epoch: Epoch::new(7),
+        wait_count: None,
         phase,
         cause: EmergencyCause::PrimaryGone,
         source_site: Some("iad".into()),
@@ -196,6 +198,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             holder: None,
         }),
         candidates: vec![CandidateStatus {
+            start_time: None,
             name: "pdx".into(),
             server_uuid: Some(target_uuid()),
             transaction_count: Some(77),
@@ -217,6 +220,8 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             completion_time: Some(at(15)),
         }),
         promotion: Some(Promotion {
+            wait_count: None,
+            semi_sync_generation: None,
             state: StepState::Confirmed,
             intent_time: at(15),
             target_server_uuid: target_uuid(),

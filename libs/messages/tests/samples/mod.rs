@@ -301,7 +301,7 @@ pub(crate) fn group(phase: Phase) -> Group {
             write_lease: WriteLeaseSpec { enabled: false },
             split_brain_policy: SplitBrainPolicySpec::default(),
             replication: bloodraven_types::group::ReplicationSpec::default(),
-            durability: bloodraven_types::enums::Durability::Async,
+            durability: Some(bloodraven_types::enums::Durability::Async),
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
@@ -427,6 +427,8 @@ fn full_run() -> PlannedFailover {
             reason: Some(Reason::DragonflyPromotionFailed),
         }),
         promotion: Some(Promotion {
+            wait_count: None,
+            semi_sync_generation: None,
             state: StepState::Confirmed,
             intent_time: at(10),
             target_server_uuid: target_uuid(),

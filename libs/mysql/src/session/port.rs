@@ -245,9 +245,12 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn read_semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
-        let statement = Statement::read_only(semi_sync::STATE_QUERY);
+        let statement = Statement::read_only(format!("{}; {}", semi_sync::STATE_QUERY, semi_sync::SERVER_QUERY));
         self.read(statement, self.statement_timeout(), |answer| {
-            semi_sync::parse_state(answer.first(), answer.get(1))
+            Ok(SemiSync {
+                server: Some(semi_sync::parse_server(only_row(answer, 2)?)?),
+                ..semi_sync::parse_state(answer.first(), answer.get(1))?
+            })
         })
         .await
     }

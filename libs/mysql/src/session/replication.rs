@@ -157,7 +157,7 @@ impl MysqlSession {
             )
             .await?;
         for applier in waiting {
-            self.kill_session(applier).await?;
+            self.kill_any_session(applier).await?;
         }
         Ok(())
     }

@@ -63,23 +63,26 @@ impl MysqlSession {
         }
     }
 
-    /// Kills the holder of the role lock and waits until it disappears from the process list.
-    async fn kill_holder(&self, holder: u64, deadline: Instant) -> Result<(), DatabaseError> {
-        match self.kill_session(holder).await {
-            Err(error) if error.is_kill_denied() => {
+    /// Kills a session that may have `SYSTEM_USER`. The account activates its role for that only if it has to.
+    pub(super) async fn kill_any_session(&self, session: u64) -> Result<(), DatabaseError> {
+        match self.kill_session(session).await {
+            Err(denied) if denied.is_kill_denied() => {
                 let administrator = NamedSession {
-                    id: holder,
+                    id: session,
                     user: String::new(),
                     what: String::new(),
                 };
-                if !self
-                    .kill_sessions(&[administrator], KillScope::Administrators)
-                    .await?
-                    .is_empty()
-                {
-                    return Err(self.lock_held_error(holder));
-                }
+                let survivors = self.kill_sessions(&[administrator], KillScope::Administrators).await?;
+                if survivors.is_empty() { Ok(()) } else { Err(denied) }
             }
+            outcome => outcome,
+        }
+    }
+
+    /// Kills the holder of the role lock and waits until it disappears from the process list.
+    async fn kill_holder(&self, holder: u64, deadline: Instant) -> Result<(), DatabaseError> {
+        match self.kill_any_session(holder).await {
+            Err(error) if error.is_kill_denied() => return Err(self.lock_held_error(holder)),
             outcome => outcome?,
         }
         loop {

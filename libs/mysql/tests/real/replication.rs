@@ -221,7 +221,7 @@ async fn a_partial_transaction_is_discarded() {
     run_partial_transaction_scenario("replication-half", false).await;
 }
 
-/// With no server to connect to, an applier that waits for half a transaction is killed, if the account may do so.
+/// With no server to connect to, an applier that waits for half a transaction is killed, with the default grants.
 /// spec: PF-TOP-01
 #[tokio::test(flavor = "multi_thread")]
 async fn an_applier_without_a_source_is_killed() {
@@ -234,17 +234,6 @@ async fn run_partial_transaction_scenario(name: &str, has_no_source: bool) {
     let table = "CREATE DATABASE IF NOT EXISTS app; CREATE TABLE app.large (content LONGBLOB)";
     admin.query_drop(table).await.unwrap();
     let mut watcher = root(&lab, REPLICA).await;
-    if has_no_source {
-        let account = options(&lab).user;
-        let grant = format!("GRANT SYSTEM_USER ON *.* TO '{account}'@'%'");
-        admin.query_drop(grant).await.unwrap();
-        let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
-        let granted = session(&lab, REPLICA)
-            .await
-            .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
-            .await;
-        assert!(granted.unwrap());
-    }
     // The receiver accepts the first row and rejects the second, so the source always dies at the same point.
     let limit = "STOP REPLICA; SET GLOBAL replica_max_allowed_packet = 1048576; START REPLICA";
     watcher.query_drop(limit).await.unwrap();

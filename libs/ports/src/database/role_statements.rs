@@ -80,7 +80,7 @@ pub trait RoleStatements: Send {
     /// `STOP REPLICA` for all channels.
     fn stop_replica(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Kills appliers that are waiting for more events. Fails if the account lacks `SYSTEM_USER`.
+    /// Kills appliers that are waiting for more events. Fails if neither the account nor its kill role has `SYSTEM_USER`.
     fn kill_waiting_appliers(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Gives a stopped receiver this source and the current credentials, and starts it. The applier keeps running, and

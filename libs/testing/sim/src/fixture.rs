@@ -40,6 +40,7 @@ pub struct WorldBuilder {
     cache: Option<OnSyncTimeout>,
     lease: Option<SidecarSpec>,
     semi_sync: Option<u32>,
+    has_floor: bool,
 }
 
 impl WorldBuilder {
@@ -57,6 +58,7 @@ impl WorldBuilder {
             cache: None,
             lease: None,
             semi_sync: None,
+            has_floor: true,
         }
     }
 
@@ -102,6 +104,20 @@ impl WorldBuilder {
         self
     }
 
+    /// Leaves `spec.durability` of a semi-synchronous group unset, which gives it a floor of 0.
+    #[must_use]
+    pub const fn without_floor(mut self) -> Self {
+        self.has_floor = false;
+        self
+    }
+
+    /// Removes the peer, which leaves two candidates.
+    #[must_use]
+    pub fn with_two_sites(mut self) -> Self {
+        self.sites.retain(|(name, _)| *name != PEER);
+        self
+    }
+
     /// Makes the peer a primary candidate too.
     #[must_use]
     pub fn with_three_candidates(mut self) -> Self {
@@ -139,15 +155,22 @@ impl WorldBuilder {
         server
     }
 
-    fn semi_sync_status(&self, wait_count: u32) -> SemiSyncStatus {
+    fn semi_sync_status(&self, servers: &[Server], wait_count: u32) -> SemiSyncStatus {
         let ackers = self.sites.iter().filter(|(_, role)| role.may_acknowledge());
+        let ackers: Vec<SiteName> = ackers.map(|(name, _)| SiteName::new(*name)).collect();
         SemiSyncStatus {
-            ackers: ackers.map(|(name, _)| SiteName::new(*name)).collect(),
             in_force: Some(SemiSyncInForce {
                 server_uuid: uuid_of(SOURCE),
                 wait_count,
             }),
-            excluded: Vec::new(),
+            servers: servers
+                .iter()
+                .filter(|server| ackers.contains(&server.site))
+                .map(|server| (server.site.to_string(), server.identity()))
+                .collect(),
+            ackers,
+            generation: Some("0".to_owned()),
+            ..SemiSyncStatus::default()
         }
     }
 
@@ -201,13 +224,13 @@ impl WorldBuilder {
                 },
                 split_brain_policy: bloodraven_types::group::SplitBrainPolicySpec::default(),
                 replication: bloodraven_types::group::ReplicationSpec::default(),
-                durability: if self.semi_sync.is_some() {
-                    Durability::SemiSync
-                } else {
-                    Durability::Async
+                durability: match self.semi_sync {
+                    None => Some(Durability::Async),
+                    Some(_) => self.has_floor.then_some(Durability::SemiSync),
                 },
                 semi_sync: SemiSyncSpec {
                     wait_count: self.semi_sync.unwrap_or(1),
+                    min_wait_count: None,
                 },
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
@@ -218,7 +241,9 @@ impl WorldBuilder {
             status: GroupStatus {
                 active_site: Some(SiteName::new(SOURCE)),
                 sites: observed.collect(),
-                semi_sync: self.semi_sync.map(|wait_count| self.semi_sync_status(wait_count)),
+                semi_sync: self
+                    .semi_sync
+                    .map(|wait_count| self.semi_sync_status(servers, wait_count)),
                 ..GroupStatus::default()
             },
             holds: Vec::new(),

@@ -1,6 +1,8 @@
 //! The source and replica sides of a server's semi-synchronous replication.
 
 use bloodraven_ports::{BlockerKind, SemiSync, SemiSyncReplica, SemiSyncSource};
+use bloodraven_types::Timestamp;
+use bloodraven_types::group::MemberServer;
 
 use crate::server::Server;
 use crate::statement::Refusal;
@@ -21,6 +23,16 @@ impl Server {
                     .iter()
                     .any(|channel| channel.acknowledges && channel.io_started),
             }),
+            server: Some(self.identity()),
+        }
+    }
+
+    /// The server's UUID and start time.
+    pub(crate) fn identity(&self) -> MemberServer {
+        let started = self.restarted_at.map_or(0, |started| started.as_secs() + 1);
+        MemberServer {
+            server_uuid: self.uuid,
+            start_time: Some(Timestamp::from_unix_seconds(started.cast_signed())),
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_lab::{TimedOut, Wait};
 use bloodraven_types::emergency::StopProof;
-use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
+use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName, SiteState};
 use serde::Serialize;
@@ -64,7 +64,7 @@ impl Stack {
         while let Some(problem) = self.sidecar_problem(&active).await {
             wait.retry_after(problem).await?;
         }
-        if self.read_group().await?.spec.durability == Durability::SemiSync {
+        if self.read_group().await?.spec.wait_count().is_some() {
             self.wait_for_semi_sync().await?;
         }
         Ok(active)

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use bloodraven_lab::{CacheImplementation, LabOptions};
+use bloodraven_lab::{CacheImplementation, LabOptions, SiteRole};
 use bloodraven_messages::v1::nats_permissions;
+use bloodraven_types::enums::Durability;
 use serde_json::{Value, json};
 
 use crate::program::Component;
@@ -14,8 +15,8 @@ use crate::storage::Storage;
 /// The Secret with the caches' password.
 pub(crate) const CACHE_SECRET: &str = "orders-cache";
 
-/// The components and settings of a stack. The default is what the README recommends: sidecars, the write lease, `SemiSync`
-/// and `rejoin: Automatic`. Fields are public to allow `StackOptions { group: …, ..StackOptions::new("x") }`.
+/// The components and settings of a stack. By default it has sidecars and the write lease, and its spec names neither
+/// `durability` nor `rejoin`. Fields are public to allow `StackOptions { group: …, ..StackOptions::new("x") }`.
 #[derive(Clone, Debug)]
 pub struct StackOptions {
     /// The servers. MySQL, NATS and the API server must be enabled.
@@ -160,8 +161,38 @@ impl StackOptions {
 
     /// Lets commits complete before another site has received them.
     #[must_use]
-    pub fn with_async(mut self) -> Self {
-        self.spec.remove("durability");
+    pub fn with_async(self) -> Self {
+        self.with_durability(Durability::Async)
+    }
+
+    /// Makes commits wait for as long as no replica acknowledges them.
+    #[must_use]
+    pub fn with_semi_sync(self) -> Self {
+        self.with_durability(Durability::SemiSync)
+    }
+
+    /// Keeps the default's `rejoin: Automatic`, which an explicit durability would change.
+    fn with_durability(mut self, durability: Durability) -> Self {
+        let replication = self.spec.entry("replication").or_insert(json!({}));
+        if let Value::Object(fields) = replication {
+            fields.entry("rejoin").or_insert(json!("Automatic"));
+        }
+        self.with_spec("durability", json!(durability))
+    }
+
+    /// Leaves out the `DisasterRecovery` site.
+    #[must_use]
+    pub fn with_two_sites(mut self) -> Self {
+        self.lab.sites.truncate(2);
+        self
+    }
+
+    /// Makes every site a candidate, as the chart does.
+    #[must_use]
+    pub fn with_three_candidates(mut self) -> Self {
+        for site in &mut self.lab.sites {
+            site.role = SiteRole::PrimaryCandidate;
+        }
         self
     }
 
@@ -174,11 +205,8 @@ impl StackOptions {
 
     /// Leaves rewinds and reclones to an administrator.
     #[must_use]
-    pub fn with_manual_rejoin(mut self) -> Self {
-        if let Some(Value::Object(replication)) = self.spec.get_mut("replication") {
-            replication.remove("rejoin");
-        }
-        self
+    pub fn with_manual_rejoin(self) -> Self {
+        self.with_spec("replication", json!({ "rejoin": "Manual" }))
     }
 
     /// Routes the first site's traffic, except from applications, through links that can be cut.
@@ -220,8 +248,6 @@ impl StackOptions {
         let mut spec = serde_json::Map::new();
         spec.insert("failoverCooldown".to_owned(), json!("0s"));
         spec.insert("dns".to_owned(), json!({ "hostname": "orders.example.com" }));
-        spec.insert("durability".to_owned(), json!("SemiSync"));
-        spec.insert("replication".to_owned(), json!({ "rejoin": "Automatic" }));
         Self {
             lab: LabOptions {
                 guarded: true,

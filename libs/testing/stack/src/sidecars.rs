@@ -264,18 +264,11 @@ impl Stack {
             .concat();
             let file = self.dir.join(lines::configuration_name(site));
             files::write_private(&file, &configuration)?;
-            let mut arguments = vec!["--config".to_owned(), file.to_string_lossy().into_owned()];
-            // An earlier release rejects this key.
-            if options
-                .spec
-                .get("replication")
-                .is_some_and(|replication| replication.get("rejoin").is_some())
-            {
-                arguments.push(format!(
-                    "--set=sidecar.binlog-index={}/binlog.index",
-                    node.data_dir.display()
-                ));
-            }
+            let mut arguments = vec![
+                "--config".to_owned(),
+                file.to_string_lossy().into_owned(),
+                format!("--set=sidecar.binlog-index={}/binlog.index", node.data_dir.display()),
+            ];
             if options.encrypted {
                 arguments.extend(self.keyring_arguments(node));
             }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use bloodraven_bus::Connection;
 use bloodraven_lab::{Account, HttpFaultProxy, Lab, ServiceProxy, TimedOut};
 use bloodraven_types::cache::CachePhase;
-use bloodraven_types::enums::Durability;
 use bloodraven_types::{Group, GroupKey};
 use futures::future::{join_all, try_join_all};
 
@@ -74,7 +73,7 @@ pub(crate) struct Slot {
 
 impl Stack {
     /// Starts the lab, applies the manifests, creates the pods and the group, and starts the components. Returns when
-    /// the first site is active and its pod has the primary label. A test's group under `SemiSync` has also settled.
+    /// the first site is active and its pod has the primary label. A test's semi-synchronous group has also settled.
     ///
     /// # Errors
     /// If a component is not installed or built, or fails to start. The error includes its log tail.
@@ -83,7 +82,7 @@ impl Stack {
         let stack = Box::pin(Self::provision(options)).await?;
         stack.start_components().await?;
         // Enabling semi-sync restarts the receivers, which a test's first step could meet.
-        if is_test && stack.read_group().await?.spec.durability == Durability::SemiSync {
+        if is_test && stack.read_group().await?.spec.wait_count().is_some() {
             Box::pin(stack.wait_until_settled()).await?;
         }
         Ok(stack)

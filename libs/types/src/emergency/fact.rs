@@ -138,6 +138,9 @@ pub struct SurveyedSite {
     /// The site's errant transactions, if its binary log proves that they change no data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub harmless_gtid: Option<String>,
+    /// When the site's server started, read after `answer`. Only read for a site that may acknowledge commits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<Timestamp>,
 }
 
 /// The server state that is needed to choose a target.

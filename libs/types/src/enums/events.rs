@@ -96,7 +96,7 @@ vocabulary!(
         NoPrimaryDetected,
         /// No site responds.
         TotalLossDetected,
-        /// `spec.durability: SemiSync` is not in effect on a site. The message gives the site and the fix.
+        /// The primary is alone, or semi-synchronous replication is not in effect on a replica. The message gives the site and the fix.
         SemiSyncDegraded,
         /// Semi-synchronous replication is active: every write is acknowledged by `spec.semiSync.waitCount` sites.
         SemiSyncInForce,

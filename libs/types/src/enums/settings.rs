@@ -59,7 +59,7 @@ vocabulary!(
         /// Once the primary has it on disk. An emergency failover loses any writes that no other site had received.
         Async,
         /// Once `spec.semiSync.waitCount` other sites have also received it. An emergency failover loses no
-        /// acknowledged write. Writes block while too few of those sites are available.
+        /// acknowledged write. Writes block while fewer than `spec.semiSync.minWaitCount` of those sites are available.
         SemiSync,
     }
 );

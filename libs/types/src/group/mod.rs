@@ -19,9 +19,10 @@ pub use spec::{
     SiteCacheSpec, SiteSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
 pub use status::{
-    ARCHIVING_CONDITION, CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION,
-    FAILOVER_READY_CONDITION, FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold, READY_CONDITION,
-    SemiSyncInForce, SemiSyncStatus, SiteStatus, SpareAckers, UnattributedFence, UnconfirmedPromotion,
+    ARCHIVING_CONDITION, AcknowledgementStall, CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition,
+    DEGRADED_CONDITION, FAILOVER_READY_CONDITION, FailoverRecord, GroupStatus, HELD_CONDITION, MemberServer,
+    PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus, SpareAckers, UnattributedFence,
+    UnconfirmedPromotion,
 };
 
 /// One read of one `MysqlFailoverGroup`.

@@ -41,8 +41,8 @@ pub struct GroupSpec {
     pub split_brain_policy: SplitBrainPolicySpec,
     /// Limits on replication lag, data loss and commit stalls.
     pub replication: ReplicationSpec,
-    /// When a commit is acknowledged to the client.
-    pub durability: Durability,
+    /// When a commit is acknowledged to the client. Absent means `SemiSync` with a floor of 0.
+    pub durability: Option<Durability>,
     /// Settings for `durability: SemiSync`.
     pub semi_sync: SemiSyncSpec,
     /// The timeout for recloning a site from another site.
@@ -329,10 +329,11 @@ pub struct ReplicationSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_data_loss_seconds: Option<u32>,
     /// How long commits may wait for the primary's disk, in seconds, before an emergency failover moves the role to a site that
-    /// can commit. The default is 10, and 0 only reports the problem.
+    /// can commit, and how long they may wait for a slow replica before the wait count is lowered. The default is 10, and 0 only reports the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_commit_stall_seconds: Option<u32>,
-    /// Whether a site that cannot replicate returns to the group without a request.
+    /// Whether a site that cannot replicate returns to the group without a request. If unset, it is `Automatic` where the floor
+    /// of `spec.semiSync` is 0, because the primary would otherwise stay alone, and `Manual` elsewhere.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejoin: Option<RejoinPolicy>,
 }
@@ -356,19 +357,51 @@ impl ReplicationSpec {
     }
 }
 
-/// `spec.semiSync`: settings for `durability: SemiSync`.
+/// `spec.semiSync`: how many sites must receive a write before it is acknowledged. `durability: Async` ignores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SemiSyncSpec {
-    /// The number of other sites that must receive a write before it is acknowledged. Every PrimaryCandidate and
+    /// The number of other sites that receive a write before it is acknowledged. Every PrimaryCandidate and
     /// DisasterRecovery site except the primary counts.
     #[schemars(range(min = 1, max = 15))]
     pub wait_count: u32,
+    /// The floor: while fewer than `waitCount` sites can acknowledge, commits wait for as many as there are, but never for
+    /// fewer than this. With 0, a primary without replicas keeps accepting writes, and no site replaces it automatically.
+    /// If unset, it is 0 in a group without `durability`, and `waitCount` under `durability: SemiSync`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 15))]
+    pub min_wait_count: Option<u32>,
 }
 
 impl Default for SemiSyncSpec {
     fn default() -> Self {
-        Self { wait_count: 1 }
+        Self {
+            wait_count: 1,
+            min_wait_count: None,
+        }
+    }
+}
+
+impl GroupSpec {
+    /// The number of acknowledgements that a commit waits for if it can, or `None` under asynchronous replication.
+    pub const fn wait_count(&self) -> Option<u32> {
+        match self.durability {
+            Some(Durability::Async) => None,
+            Some(Durability::SemiSync) | None => Some(self.semi_sync.wait_count),
+        }
+    }
+
+    /// The floor: the fewest acknowledgements that a commit ever waits for.
+    pub fn min_wait_count(&self) -> u32 {
+        let SemiSyncSpec {
+            wait_count,
+            min_wait_count,
+        } = self.semi_sync;
+        match self.durability {
+            Some(Durability::Async) => 0,
+            Some(Durability::SemiSync) => min_wait_count.unwrap_or(wait_count).min(wait_count),
+            None => min_wait_count.unwrap_or(0).min(wait_count),
+        }
     }
 }
 

@@ -231,12 +231,15 @@ pub struct SiteStatus {
     /// The progress of the site's recovery as a replica. Absent when no recovery is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_state: Option<RecoveryState>,
-    /// Why `spec.durability: SemiSync` is not in effect on this site, and how to fix it.
+    /// Why semi-synchronous replication is not in effect on this site, and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub semi_sync_problem: Option<String>,
     /// Why a candidate's sidecar is not ready: it is unreachable, or it reports a missing prerequisite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar_problem: Option<String>,
+    /// Whether the site's sidecar knows that a group without `spec.durability` is semi-synchronous. Absent until it has responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sidecar_knows_floor: Option<bool>,
     /// The earliest expiry time of the certificates that authenticate the site's sidecar and the controllers to each
     /// other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -259,9 +262,44 @@ pub struct SemiSyncStatus {
     /// acknowledger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<SiteName>,
-    /// The primary whose commits are verified to wait for acknowledgements. Absent until that is verified.
+    /// The primary whose commits are verified to wait for acknowledgements. If this is absent or names another server, the
+    /// primary is alone: it may have the only copy of a write, and no site replaces it automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_force: Option<SemiSyncInForce>,
+    /// The server of each site in `ackers`. One that has restarted since its entry may have lost what it acknowledged.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub servers: BTreeMap<String, MemberServer>,
+    /// An opaque token that every write of these fields replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<String>,
+    /// The latest stall of commits that lowered the wait count. It delays raising the count again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_stall: Option<AcknowledgementStall>,
+    /// The time from which a waiver of the floor ends as soon as the floor is met.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiver_end: Option<Timestamp>,
+}
+
+/// The run of a server that has kept everything that it acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberServer {
+    /// The server's `server_uuid`.
+    #[serde(rename = "serverUUID")]
+    pub server_uuid: ServerUuid,
+    /// When the server started, on its own clock. Absent if it may have lost its relay log, until it has caught up again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<Timestamp>,
+}
+
+/// A stall of commits that waited for acknowledgements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AcknowledgementStall {
+    /// When the wait count was lowered.
+    pub time: Timestamp,
+    /// How many stalls came shortly before it.
+    pub repeats: u32,
 }
 
 /// A primary whose commits wait for acknowledgements and never fall back to asynchronous replication.

@@ -10,8 +10,6 @@ use bloodraven_types::EmergencyFailover;
 use super::failovers::{RUN_TIMEOUT, WRITES_BETWEEN_RUNS, wait_for_writes};
 use super::output;
 
-const SEMI_SYNC_PATCH: &str = r#"{"spec":{"durability":"SemiSync"}}"#;
-
 /// An emergency failover after which writes have resumed.
 pub(super) struct Completed {
     killed_site: String,
@@ -23,22 +21,7 @@ pub(super) struct Completed {
 /// Kills the primary's mysqld, and waits until another site accepts writes. The killed server stays down.
 pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyhow::Result<Completed> {
     output::print_heading("emergency failover");
-    // The demonstration fails if an acknowledged write is lost, and with `Async` an emergency failover may lose the
-    // last ones.
-    let group = &stack.key().name;
-    println!("$ kubectl patch mysqlfailovergroup {group} --type merge --patch '{SEMI_SYNC_PATCH}'");
-    stack
-        .kubectl([
-            "patch",
-            "mysqlfailovergroup",
-            group,
-            "--type",
-            "merge",
-            "--patch",
-            SEMI_SYNC_PATCH,
-        ])
-        .await?;
-    let heartbeat = Heartbeat::begin("waiting for semi-synchronous replication");
+    let heartbeat = Heartbeat::begin("waiting for every replica to acknowledge");
     let killed_site = stack.wait_until_settled().await?;
     drop(heartbeat);
     wait_for_writes(ledger, WRITES_BETWEEN_RUNS).await?;

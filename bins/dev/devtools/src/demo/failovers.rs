@@ -122,9 +122,7 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
     let mut stack_options = StackOptions {
         binary_dir: Some(programs),
         checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::new(&format!("demo-{}", std::process::id()))
-            .with_async()
-            .with_proxies(1)
+        ..StackOptions::new(&format!("demo-{}", std::process::id())).with_proxies(1)
     };
     if !options.without_cache {
         let program = CacheImplementation::real_dragonfly().unwrap_or(CacheImplementation::Valkey);

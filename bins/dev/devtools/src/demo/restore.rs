@@ -52,8 +52,6 @@ pub(super) async fn run_demo(workspace: &Workspace) -> Result<Stack> {
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
         ..StackOptions::new(&format!("demo-{}", std::process::id()))
-            .with_async()
-            .with_manual_rejoin()
             .with_network()
             .with_backup(Storage::S3)
     };

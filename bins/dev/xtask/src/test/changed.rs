@@ -74,7 +74,7 @@ const COVERAGE: [(&[&str], &[&str]); 14] = [
         ],
     ),
     (
-        &["replicas", "fleet/acknowledgers"],
+        &["replicas", "in_sync_set", "fleet/acknowledgers"],
         &[
             "libs/failover/src/binary_logs",
             "libs/failover/src/replica",

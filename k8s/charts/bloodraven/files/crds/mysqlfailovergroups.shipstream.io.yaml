@@ -240,10 +240,7 @@ spec:
                     type: integer
                 type: object
               durability:
-                default: Async
-                description: |-
-                  When a commit is acknowledged to the client. `Async`: once the primary has it. `SemiSync`: once other sites have
-                  also received it, so that an emergency failover loses no acknowledged write.
+                description: When a commit is acknowledged to the client (`spec.durability`).
                 enum:
                 - Async
                 - SemiSync
@@ -349,7 +346,7 @@ spec:
                   maxCommitStallSeconds:
                     description: |-
                       How long commits may wait for the primary's disk, in seconds, before an emergency failover moves the role to a site that
-                      can commit. The default is 10, and 0 only reports the problem.
+                      can commit, and how long they may wait for a slow replica before the wait count is lowered. The default is 10, and 0 only reports the problem.
                     format: int64
                     minimum: 0
                     type: integer
@@ -397,18 +394,30 @@ spec:
               semiSync:
                 default:
                   waitCount: 1
-                description: "Settings for `durability: SemiSync`."
+                description: How many sites must receive a write before it is acknowledged.
                 properties:
+                  minWaitCount:
+                    description: |-
+                      The floor: while fewer than `waitCount` sites can acknowledge, commits wait for as many as there are, but never for
+                      fewer than this. With 0, a primary without replicas keeps accepting writes, and no site replaces it automatically.
+                      If unset, it is 0 in a group without `durability`, and `waitCount` under `durability: SemiSync`.
+                    format: int64
+                    maximum: 15
+                    minimum: 0
+                    type: integer
                   waitCount:
                     default: 1
                     description: |-
-                      The number of other sites that must receive a write before it is acknowledged. Every PrimaryCandidate and
+                      The number of other sites that receive a write before it is acknowledged. Every PrimaryCandidate and
                       DisasterRecovery site except the primary counts.
                     format: int64
                     maximum: 15
                     minimum: 1
                     type: integer
                 type: object
+                x-kubernetes-validations:
+                - message: minWaitCount must not exceed waitCount
+                  rule: "!has(self.minWaitCount) || self.minWaitCount <= self.waitCount"
               sidecar:
                 default:
                   failsafe: true
@@ -675,10 +684,11 @@ spec:
             - message: >-
                 semiSync.waitCount must not exceed the number of PrimaryCandidate and
                 DisasterRecovery sites other than the primary
-              rule: >-
-                self.durability != 'SemiSync' || self.sites.filter(site, site.role !=
-                'ReadOnly' && !(has(self.retiredSites) && site.name in self.retiredSites)).size() >
-                self.semiSync.waitCount
+              rule: "!has(self.durability) || self.durability != 'SemiSync' || has(self.semiSync.minWaitCount) || self.sites.filter(site, site.role != 'ReadOnly' && !(has(self.retiredSites) && site.name in self.retiredSites)).size() > self.semiSync.waitCount"
+            - message: >-
+                semiSync.minWaitCount must not exceed the number of PrimaryCandidate and
+                DisasterRecovery sites other than the primary
+              rule: "!has(self.semiSync.minWaitCount) || has(self.durability) && self.durability == 'Async' || self.sites.filter(site, site.role != 'ReadOnly' && !(has(self.retiredSites) && site.name in self.retiredSites)).size() > self.semiSync.minWaitCount"
             - message: every PrimaryCandidate needs lbIP when dns is set
               rule: "!has(self.dns) || self.sites.all(site, site.role != 'PrimaryCandidate' || has(site.lbIP))"
             - message: source needs the write lease, because the sidecars keep a standby read-only
@@ -1255,7 +1265,8 @@ spec:
                   ttl:
                     description: |-
                       How long the claim lasts without a renewal. If absent, it lasts until it is released. The status writer measures
-                      this on its own monotonic clock, from when it first saw the renewal.
+                      this on its own monotonic clock, from when it first saw the renewal. While the group has no writer, the limit is 30 s
+                      if this is absent, and at most 2 minutes, except for a restore or a seed.
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
                 required:
@@ -1530,6 +1541,10 @@ spec:
                           format: int64
                           minimum: 0
                           type: integer
+                        startTime:
+                          description: When the site's server started, if it may acknowledge commits.
+                          format: date-time
+                          type: string
                         transactionCount:
                           description: The number of transactions that the site has received or executed.
                           format: int64
@@ -1706,6 +1721,9 @@ spec:
                         description: When the intent was recorded.
                         format: date-time
                         type: string
+                      semiSyncGeneration:
+                        description: "`status.semiSync.generation` when the intent was recorded. `waitCount` holds only while that is unchanged."
+                        type: string
                       state:
                         description: "`Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server."
                         enum:
@@ -1719,6 +1737,13 @@ spec:
                         description: The `server_uuid` of the promoted server.
                         format: uuid
                         type: string
+                      waitCount:
+                        description: >-
+                          How many acknowledgements the target's commits wait for from the start. Absent
+                          under asynchronous replication.
+                        format: int64
+                        minimum: 0
+                        type: integer
                       warnings:
                         description: >-
                           The run's warnings, kept here so that the status writer has them for the
@@ -1830,6 +1855,13 @@ spec:
                   targetSite:
                     description: The site to promote.
                     type: string
+                  waitCount:
+                    description: |-
+                      How many acknowledgements the target's commits will wait for: one for each site that can follow it, up to
+                      `spec.semiSync.waitCount`.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   waitDetail:
                     description: Details of the wait reason.
                     type: string
@@ -1979,6 +2011,11 @@ spec:
                       - Planned
                       - Emergency
                       type: string
+                    lossWindowSeconds:
+                      description: "A bound for a loss that is unknown: only the writes of this many seconds before the promotion can be missing."
+                      format: int64
+                      minimum: 0
+                      type: integer
                     lostTransactionCount:
                       description: |-
                         The minimum number of transactions that an emergency failover lost. 0 if it provably lost no acknowledged write,
@@ -2003,6 +2040,11 @@ spec:
                       description: The run's ID.
                       format: uuid
                       type: string
+                    sourceIntact:
+                      description: |-
+                        Whether the former primary responded with its data, and an emergency failover's target gets all of it. That proves
+                        that no write is lost, even if commits did not wait for a replica.
+                      type: boolean
                     sourceSite:
                       description: The former primary.
                       type: string
@@ -2089,6 +2131,40 @@ spec:
                         The server's `gtid_executed` at its promotion. For a primary that no failover promoted, the set that it had when
                         it was first seen.
                       type: string
+                    replaced:
+                      description: >-
+                        The primary that this promotion replaced, if the failover knew every write that
+                        it had acknowledged.
+                      properties:
+                        leftBehind:
+                          description: The transactions that the proof does not cover, because another site had them.
+                          type: string
+                        promotionTime:
+                          description: When the successor was promoted.
+                          format: date-time
+                          type: string
+                        runID:
+                          description: The failover.
+                          format: uuid
+                          type: string
+                        serverUUID:
+                          description: Its `server_uuid`.
+                          format: uuid
+                          type: string
+                        site:
+                          description: The lost primary's site.
+                          type: string
+                        startTime:
+                          description: When the failover began.
+                          format: date-time
+                          type: string
+                      required:
+                      - promotionTime
+                      - runID
+                      - serverUUID
+                      - site
+                      - startTime
+                      type: object
                     serverUUID:
                       description: The `server_uuid` of the promoted server.
                       format: uuid
@@ -2333,12 +2409,20 @@ spec:
                       intentTime:
                         description: When the intent was recorded.
                         type: string
+                      semiSyncGeneration:
+                        description: "`status.semiSync.generation` when the intent was recorded. `waitCount` holds only while that is unchanged."
+                        type: string
                       state:
                         description: "`Intended` before any statement is sent, `Confirmed` once the promotion is verified on the server."
                         type: string
                       targetServerUUID:
                         description: The `server_uuid` of the promoted server.
                         type: string
+                      waitCount:
+                        description: >-
+                          How many acknowledgements the target's commits wait for from the start. Absent
+                          under asynchronous replication.
+                        type: integer
                       warnings:
                         description: >-
                           The run's warnings, kept here so that the status writer has them for the
@@ -2878,10 +2962,13 @@ spec:
                       description: The name of a site, from `spec.sites[].name`.
                       type: string
                     type: array
+                  generation:
+                    description: An opaque token that every write of these fields replaces.
+                    type: string
                   inForce:
-                    description: >-
-                      The primary whose commits are verified to wait for acknowledgements. Absent
-                      until that is verified.
+                    description: |-
+                      The primary whose commits are verified to wait for acknowledgements. If this is absent or names another server, the
+                      primary is alone: it may have the only copy of a write, and no site replaces it automatically.
                     properties:
                       serverUUID:
                         description: The primary's `server_uuid`.
@@ -2896,6 +2983,49 @@ spec:
                     - serverUUID
                     - waitCount
                     type: object
+                  lastStall:
+                    description: >-
+                      The latest stall of commits that lowered the wait count. It delays raising the
+                      count again.
+                    properties:
+                      repeats:
+                        description: How many stalls came shortly before it.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                      time:
+                        description: When the wait count was lowered.
+                        format: date-time
+                        type: string
+                    required:
+                    - repeats
+                    - time
+                    type: object
+                  servers:
+                    additionalProperties:
+                      description: The run of a server that has kept everything that it acknowledged.
+                      properties:
+                        serverUUID:
+                          description: The server's `server_uuid`.
+                          format: uuid
+                          type: string
+                        startTime:
+                          description: >-
+                            When the server started, on its own clock. Absent if it may have lost its relay
+                            log, until it has caught up again.
+                          format: date-time
+                          type: string
+                      required:
+                      - serverUUID
+                      type: object
+                    description: >-
+                      The server of each site in `ackers`. One that has restarted since its entry may
+                      have lost what it acknowledged.
+                    type: object
+                  waiverEnd:
+                    description: The time from which a waiver of the floor ends as soon as the floor is met.
+                    format: date-time
+                    type: string
                 required:
                 - ackers
                 type: object
@@ -3040,7 +3170,9 @@ spec:
                       minimum: 0
                       type: integer
                     semiSyncProblem:
-                      description: "Why `spec.durability: SemiSync` is not in effect on this site, and how to fix it."
+                      description: >-
+                        Why semi-synchronous replication is not in effect on this site, and how to fix
+                        it.
                       type: string
                     serverUUID:
                       description: The `server_uuid` of the server that responded.
@@ -3057,6 +3189,11 @@ spec:
                         other.
                       format: date-time
                       type: string
+                    sidecarKnowsFloor:
+                      description: >-
+                        Whether the site's sidecar knows that a group without `spec.durability` is
+                        semi-synchronous. Absent until it has responded.
+                      type: boolean
                     sidecarProblem:
                       description: "Why a candidate's sidecar is not ready: it is unreachable, or it reports a missing prerequisite."
                       type: string

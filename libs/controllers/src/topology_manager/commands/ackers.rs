@@ -29,7 +29,7 @@ pub(super) async fn stop_ackers<P: Ports>(
     cancel: &CancelFlag,
     former: &HolderIdentity,
 ) -> Option<AckersStopped> {
-    let quorum = durability::ackers_to_stop(group, &former.site, former.server_uuid)?;
+    let quorum = durability::quorum(group, &former.site, former.server_uuid)?;
     let stops = quorum.ackers.iter().map(|site| async move {
         let stop = stop_under_role_lock(ctx, about, cancel, site, STOP_TIMEOUT, stop_acknowledging);
         timeout(&ctx.clock, STOP_TIMEOUT, stop).await?.then(|| site.clone())

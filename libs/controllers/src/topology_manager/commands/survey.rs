@@ -8,12 +8,12 @@ use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_ports::{Clock, GroupStore, Ports, ServerAddress, Sidecars};
+use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerAddress, Sidecars};
 use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
+use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState, Timestamp};
 use futures::future::{Either, select};
 
 use super::ackers::find_unlisted_ackers;
@@ -96,8 +96,19 @@ async fn survey_sites<P: Ports, X: Sidecars>(
             }
             probe::probe_for_detector(ctx, group, site, probe_timeout).await
         };
+        let mut start_time = None;
+        let look = async {
+            let look = look.await;
+            if matches!(look, ProbeOutcome::Responded(_)) && durability::is_listed_acker(group, &site.name) {
+                start_time = read_start_time(ctx, group, site).await;
+            }
+            look
+        };
         let (look, consent) = probe_and_consent(look, request_consent(sidecars, group, site, given)).await;
-        bloodraven_failover::emergency::surveyed_site(site, &look, consent)
+        SurveyedSite {
+            start_time,
+            ..bloodraven_failover::emergency::surveyed_site(site, &look, consent)
+        }
     });
     let mut sites = futures::future::join_all(looks).await;
     let responding: Vec<&SiteSpec> = group
@@ -142,6 +153,21 @@ async fn survey_sites<P: Ports, X: Sidecars>(
     Surveyed { sites }
 }
 
+/// Read after the site's transactions, so that an unchanged start time shows that those are complete.
+async fn read_start_time<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteSpec) -> Option<Timestamp> {
+    let read = async {
+        let mut session = ctx
+            .sessions
+            .take(&ServerAddress::administrative(group, site))
+            .await
+            .ok()?;
+        let server = session.read_semi_sync().await.ok()?.server;
+        ctx.sessions.put(session);
+        server?.start_time
+    };
+    timeout(&ctx.clock, SETTINGS_TIMEOUT, read).await?
+}
+
 fn add_problem(group: &Group, site: &mut SurveyedSite, problem: SiteProblem) {
     let recorded = || fitness::recorded_problems(group, &site.site);
     site.problems.get_or_insert_with(recorded).push(problem);
@@ -157,7 +183,7 @@ async fn with_source_shutdown<P: Ports, X: Sidecars>(
     survey: impl Future<Output = Surveyed> + Unpin,
 ) -> Surveyed {
     let run = group.status.emergency.as_deref();
-    let run = run.filter(|_| group.spec.write_lease.enabled && durability::wait_count(&group.spec).is_some());
+    let run = run.filter(|_| group.spec.write_lease.enabled && group.spec.wait_count().is_some());
     let Some(source) = run.and_then(|run| group.site(run.source_site.as_ref()?)) else {
         return survey.await;
     };
@@ -219,7 +245,10 @@ async fn mark_harmless_transactions<P: Ports>(
 
 /// Why a candidate would get no acknowledgements.
 async fn replication_login_error<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteSpec) -> Option<String> {
-    durability::wait_count(&group.spec).filter(|_| site.role == SiteRole::PrimaryCandidate)?;
+    group
+        .spec
+        .wait_count()
+        .filter(|_| site.role == SiteRole::PrimaryCandidate)?;
     let address = ServerAddress::client(group, site);
     let error = timeout(
         &ctx.clock,

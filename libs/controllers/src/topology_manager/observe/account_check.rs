@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::preflight::describe_missing_privileges;
-use bloodraven_failover::durability;
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
@@ -67,7 +66,7 @@ impl AccountCheck {
             }
             self.grants_due = ctx.clock.monotonic() + REPEAT_INTERVAL;
         }
-        if durability::wait_count(&group.spec).is_some() {
+        if group.spec.wait_count().is_some() {
             self.check_login(ctx, &ServerAddress::client(group, site), settings)
                 .await;
         } else {

@@ -28,6 +28,7 @@ pub(super) struct SiteFindings {
     pub(super) sidecar: Option<Option<String>>,
     /// When the sidecar's certificate expires.
     pub(super) certificate_end: Option<Timestamp>,
+    pub(super) sidecar_knows_floor: Option<bool>,
     pub(super) saved_tail: Option<SavedTail>,
     pub(super) had_unfenced_shutdown: bool,
     /// The site's status when this process took over.
@@ -51,6 +52,7 @@ impl SiteFindings {
             accounts: AccountProblems::default(),
             sidecar: status.map(|status| status.sidecar_problem.clone()),
             certificate_end: status.and_then(|status| status.sidecar_certificate_end),
+            sidecar_knows_floor: status.and_then(|status| status.sidecar_knows_floor),
             saved_tail: status.and_then(|status| status.saved_tail.clone()),
             had_unfenced_shutdown: status
                 .is_some_and(|status| fitness::has_problem(&status.problems, code::UNFENCED_SHUTDOWN)),

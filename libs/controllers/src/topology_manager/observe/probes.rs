@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::durability;
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Clock, Ports, ServerAddress};
@@ -121,7 +120,7 @@ impl<P: Ports> Site<P> {
 
 /// Whether spare acknowledgers may have moved to the site. If it is lost, commits wait until convergence brings them back.
 fn is_semi_sync_target(group: &Group, site: &SiteName) -> bool {
-    durability::wait_count(&group.spec).is_some() && claim::live_run(group).is_some_and(|run| run.target_site == *site)
+    group.spec.wait_count().is_some() && claim::live_run(group).is_some_and(|run| run.target_site == *site)
 }
 
 /// The last failover and the active site.

@@ -140,6 +140,7 @@ impl SidecarState {
                         }
                     }
                     found.push(SiteChange::UnfencedShutdown(status.unfenced_shutdown.is_some()));
+                    found.push(SiteChange::SidecarKnowsFloor(status.knows_floor));
                     found.push(SiteChange::SavedTail(status.saved_tail));
                     let said = || format!("the sidecar of \"{name}\" is not ready: {}", status.problems.join("; "));
                     ((!status.problems.is_empty()).then(said), status.certificate_end)
@@ -246,6 +247,7 @@ mod tests {
                 binary_logs: None,
                 unfenced_shutdown: None,
                 needed_key: None,
+                knows_floor: true,
             })
         }
     }

@@ -211,6 +211,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             SiteChange::Sidecar(problem) => site.sidecar.as_ref() == Some(problem),
             SiteChange::SavedTail(saved) => site.saved_tail == *saved,
             SiteChange::UnfencedShutdown(was_seen) => site.had_unfenced_shutdown == *was_seen,
+            SiteChange::SidecarKnowsFloor(knows) => site.sidecar_knows_floor == Some(*knows),
             SiteChange::Certificate(end) => site.certificate_end == Some(*end),
             SiteChange::Accounts(_) | SiteChange::TablesCompared(_) => false,
         }
@@ -241,6 +242,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             SiteChange::Accounts(problems) => site.accounts = problems,
             SiteChange::SavedTail(saved) => site.saved_tail = saved,
             SiteChange::UnfencedShutdown(was_seen) => site.had_unfenced_shutdown = was_seen,
+            SiteChange::SidecarKnowsFloor(knows) => site.sidecar_knows_floor = Some(knows),
             SiteChange::Certificate(end) => site.certificate_end = Some(end),
         }
     }

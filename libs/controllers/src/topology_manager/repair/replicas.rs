@@ -28,7 +28,7 @@ impl<P: Ports> Site<P> {
             .await
         {
             let Some(primary) = unclaimed_primary(&known) else {
-                if let Some(primary) = blocked_primary_under_claim(&known) {
+                if let Some(primary) = primary_under_claim(&known, &self.site) {
                     Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation)).await;
                 }
                 continue;
@@ -74,9 +74,15 @@ fn unclaimed_primary(group: &Group) -> Option<&SiteSpec> {
     primary::observed_site(group)
 }
 
-fn blocked_primary_under_claim(group: &Group) -> Option<&SiteSpec> {
-    let primary = primary::observed_site(group);
-    primary.filter(|primary| durability::needs_acker_despite_claim(group, &primary.name))
+/// The primary, if this site has semi-sync work under a tool's claim: it is the primary itself, or commits hang.
+fn primary_under_claim<'a>(group: &'a Group, site: &SiteSpec) -> Option<&'a SiteSpec> {
+    primary::observed_site(group).filter(|primary| {
+        if primary.name == site.name {
+            group.spec.wait_count().is_some() && durability::may_change_count(group)
+        } else {
+            durability::needs_acker_despite_claim(group, &primary.name)
+        }
+    })
 }
 
 /// Begins a convergence step. Convergence pauses only while a run is waiting for the claim: after the run, every

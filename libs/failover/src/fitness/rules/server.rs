@@ -3,7 +3,6 @@
 use bloodraven_types::inspection::ServerSettings;
 
 use super::{Evidence, Server};
-use crate::durability;
 use crate::names::format_name_list;
 
 const UNGUARDED: &str = "so nothing would fence the server if its sidecar failed";
@@ -88,13 +87,13 @@ pub(super) fn check_table_name_case(server: &Server<'_>) -> Option<Evidence> {
 }
 
 pub(super) fn check_semi_sync_plugin(server: &Server<'_>, side: &str, old_name: &str) -> Option<Evidence> {
-    durability::wait_count(&server.group.spec)?;
+    server.group.spec.wait_count()?;
     // Every server has a server_id: without it the variables were not read.
     server.variable("server_id")?;
     let lacks = |name| server.variable(&format!("rpl_semi_sync_{name}_enabled")).is_none();
     (lacks(side) && lacks(old_name)).then(|| {
         Evidence::new(
-            format!("the plugin semisync_{side} is not loaded, and spec.durability is SemiSync"),
+            format!("the plugin semisync_{side} is not loaded, so this site cannot protect writes with a second copy"),
             server.prepare_command(),
         )
     })

@@ -5,6 +5,7 @@ use bloodraven_types::fitness::SiteJob::{Acknowledger, Donor, Replica, Source, T
 use super::Check::{Variable, With};
 use super::Impact::{IncompleteReplica, Prevents, PreventsCandidate, UnreliableSource};
 use super::{Remedy, Rule, channels, server};
+use crate::durability;
 use crate::fitness::code;
 
 const SKIPS: &str = "the applier can skip or truncate changes without a gap in gtid_executed";
@@ -153,7 +154,17 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         problem: Some((code::SEMI_SYNC_PLUGIN_MISSING, PreventsCandidate(&[Target]))),
-        check: With(|server| server::check_semi_sync_plugin(server, "source", "master")),
+        check: With(|server| {
+            server::check_semi_sync_plugin(server, "source", "master").filter(|_| durability::floor(server.group) > 0)
+        }),
+        remedy: Remedy::InstallSemiSync("source", "master"),
+    },
+    // Without a floor, a primary that runs alone is better than none.
+    Rule {
+        problem: Some((code::SEMI_SYNC_PLUGIN_MISSING, PreventsCandidate(&[]))),
+        check: With(|server| {
+            server::check_semi_sync_plugin(server, "source", "master").filter(|_| durability::floor(server.group) == 0)
+        }),
         remedy: Remedy::InstallSemiSync("source", "master"),
     },
     Rule {

@@ -21,7 +21,7 @@ pub struct HolderSettings {
     pub duration: LeaseDuration,
     /// How often to renew, and to ask the peers.
     pub renew_interval: Duration,
-    /// Whether commits wait for acknowledgements (`spec.durability: SemiSync`).
+    /// Whether the group is semi-synchronous, and no administrator accepts writes without a second copy.
     pub semi_sync: bool,
     /// Whether promises of the peers may replace a renewal.
     pub failsafe: bool,

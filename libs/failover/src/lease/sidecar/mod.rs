@@ -238,6 +238,7 @@ impl Sidecar {
             binary_logs: None,
             unfenced_shutdown: None,
             needed_key: None,
+            knows_floor: true,
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{SemiSyncInForce, SiteSpec};
 use bloodraven_types::{Group, LeaseDuration, SiteName, SiteRole};
 
@@ -44,7 +43,7 @@ impl SiteSettings {
                 is_standby: standby::is_standby(group),
                 duration: LeaseDuration::from_duration(spec.lease_timeout.get()),
                 renew_interval: spec.peer_check_interval.get(),
-                semi_sync: group.spec.durability == Durability::SemiSync,
+                semi_sync: group.spec.wait_count().is_some() && !durability::is_waived(group),
                 failsafe: spec.failsafe,
                 peers: names,
                 may_kill: can_kill && spec.kill_on_fence_timeout.unwrap_or(true),

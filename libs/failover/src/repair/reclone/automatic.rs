@@ -124,8 +124,8 @@ fn is_needed_for_commits(group: &Group, site: &SiteName, now: Timestamp) -> bool
     let usable = others.filter(|status| {
         status.state != SiteState::Unreachable && has_transactions(status) && durability::can_replicate(status)
     });
-    durability::wait_count(&group.spec).is_some_and(|count| usable.count() <= count as usize)
-        || stalls.min().is_some_and(|since| now.since(since) >= MAX_STALL)
+    let floor = durability::floor(group) as usize;
+    floor > 0 && usable.count() <= floor || stalls.min().is_some_and(|since| now.since(since) >= MAX_STALL)
 }
 
 fn has_transactions(status: &SiteStatus) -> bool {

@@ -74,7 +74,7 @@ pub(super) fn describe_blocked_donor(group: &Group, primary: &SiteName, recipien
         return Some(format!(
             "too few other sites acknowledge commits, so commits and the clone would wait for each other; repair another site, or until the \
              clone is done {}",
-            durability::async_advice(group)
+            durability::waiver_advice(group)
         ));
     }
     let stall = fitness::find_problem(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;

@@ -136,7 +136,7 @@ pub fn check_tables(
         && survey.errant.is_empty()
         && has_complete_data(group, recipient);
     let of_primary = full_copy(group, primary);
-    let had_all_tables = tail::replacing_failover(group, recipient).is_some()
+    let had_all_tables = tail::replacement_of(group, recipient).is_some()
         && fitness::status_of(group, primary).is_some_and(|status| status.tables_verified)
         // Missing tables count as verified once an administrator has accepted them.
         && group.annotation(ACCEPTED_DATA).is_none();
@@ -225,7 +225,7 @@ pub fn check_discarded(group: &Group, reclone: &Reclone, survey: &Survey) -> Res
 
 /// Whether an emergency failover might need transactions that the recipient has acknowledged.
 pub fn needs_second_copy(group: &Group, recipient: &SiteName, survey: &Survey) -> bool {
-    let quorum = primary::observed(group).and_then(|primary| durability::quorum(group, primary));
+    let quorum = primary::observed(group).and_then(|primary| durability::observed_quorum(group, primary));
     quorum.is_some_and(|quorum| quorum.ackers.contains(recipient))
         && survey.errant.is_empty()
         && has_complete_data(group, recipient)
@@ -251,7 +251,7 @@ pub fn check_second_copy(
     if held.is_empty() || answers.keys().any(has_copy) {
         Ok(())
     } else {
-        Err(DataLoss::OnlySecondCopy(durability::async_advice(group)))
+        Err(DataLoss::OnlySecondCopy(durability::waiver_advice(group)))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::repair::reclone;
 use crate::replica::changes::Change;
 use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, Read, STOPPED_MAX_BACKOFF};
-use crate::replica::record::RecordChange;
+use crate::replica::record::{Generation, RecordChange};
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
 use crate::restore;
 use crate::view::{points_to, primary};
@@ -44,6 +44,8 @@ enum Stage {
     Retired,
     Idle,
     ExcludeIdle,
+    /// The role lock is held, and other members have everything that this one has acknowledged.
+    Exclude,
     Listed(SemiSyncReplica),
     Enable {
         was_enabled: bool,
@@ -70,7 +72,7 @@ impl Plan for Acknowledger {
                 Actions::of(Action::ReturnSession).then(Self(Stage::ListDetached))
             }
             Stage::BeforeAttaching => Actions::NONE.done(None),
-            Stage::ListDetached => list(desired, true).done(None),
+            Stage::ListDetached => list(desired, evidence, true)?.done(None),
             Stage::Duty(replica) => match (desired.duty(), *replica) {
                 (AckDuty::Acknowledge, None) => Actions::NONE.done(Some(missing_plugin_message("semisync_replica"))),
                 (AckDuty::Acknowledge, Some(replica)) => enlist(desired, evidence, replica),
@@ -84,9 +86,19 @@ impl Plan for Acknowledger {
                 Actions::of(Locking::Plain).then(Self(Stage::ExcludeIdle))
             }
             Stage::ExcludeIdle if evidence.semi_sync()?.replica.is_some_and(|replica| !replica.enabled) => {
-                Actions::of(RecordChange::ExcludeVerified(site.clone())).done(Some(NOT_CONNECTED.to_owned()))
+                Actions::of(RecordChange::ExcludeVerified(site.clone(), Generation::of(group)))
+                    .done(Some(NOT_CONNECTED.to_owned()))
             }
             Stage::Idle | Stage::ExcludeIdle => Actions::NONE.done(Some(NOT_CONNECTED.to_owned())),
+            Stage::Exclude
+                if evidence
+                    .semi_sync()?
+                    .replica
+                    .is_none_or(|replica| !replica.enabled && !replica.active) =>
+            {
+                Actions::of(RecordChange::Exclude(site.clone(), Generation::of(group))).done(None)
+            }
+            Stage::Exclude => Actions::NONE.abandon(),
             Stage::Listed(replica) => check_listed(desired, evidence, *replica),
             // A site is excluded under its role lock too, so it cannot be both excluded and acknowledging.
             Stage::Enable { .. } | Stage::Reconnect(_)
@@ -125,6 +137,13 @@ fn stop_waiting(desired: &Desired<'_>, evidence: &Evidence) -> Decision<Acknowle
         }
         actions = actions.and_locked(Change::StopWaiting);
     }
+    let entry = durability::member_server(desired.group, desired.name()).filter(|entry| entry.start_time.is_some());
+    if entry.is_some() && found.server.is_some() && entry != found.server {
+        // A failover would find this out itself. The primary's pass and the forecast learn it from the status.
+        return actions
+            .and(RecordChange::ForgetStart(desired.name().clone()))
+            .done(None);
+    }
     actions.then(Acknowledger(Stage::Duty(found.replica)))
 }
 
@@ -133,20 +152,34 @@ fn retire(desired: &Desired<'_>, evidence: &Evidence, replica: Option<SemiSyncRe
     let (group, site) = (desired.group, desired.name());
     if !durability::is_listed_acker(group, site) && !durability::is_acker(&group.spec, desired.site) {
         Actions::NONE.done(None)
-    } else if let Some(replica) = replica.filter(|replica| replica.enabled) {
-        if desired.duty() == AckDuty::StandBy && !can_do_without(desired, evidence, site, replica.active)? {
-            return list(desired, true).done(None);
+    } else if let Some(replica) = replica.filter(|replica| replica.enabled || replica.active) {
+        let keeps_acknowledging = match desired.duty() {
+            AckDuty::StandBy => !can_do_without(desired, evidence, site, replica.active)?,
+            AckDuty::Acknowledge | AckDuty::Never => awaits_lower_count(desired),
+        };
+        if keeps_acknowledging {
+            return list(desired, evidence, true)?.done(None);
         }
         Actions::of(Locking::Plain)
             .and(Change::Acknowledge(false))
             .then(Acknowledger(Stage::Retired))
-    } else if durability::wait_count(&group.spec).is_none() {
+    } else if group.spec.wait_count().is_none() {
         Actions::of(RecordChange::Unlist(site.clone())).done(None)
+    } else if may_exclude(desired, evidence)? {
+        Actions::of(Locking::Plain).then(Acknowledger(Stage::Exclude))
     } else {
-        Actions::NONE
-            .and_if(may_exclude(desired, evidence)?, RecordChange::Exclude(site.clone()))
-            .done(None)
+        Actions::NONE.done(None)
     }
+}
+
+/// Whether commits would wait for a site that is leaving, until the primary's pass has lowered the count.
+fn awaits_lower_count(desired: &Desired<'_>) -> bool {
+    let (group, primary) = (desired.group, &desired.source.name);
+    let remaining = durability::available_members(group, primary)
+        .count()
+        .max(durability::floor(group) as usize);
+    durability::is_listed_acker(group, desired.name())
+        && durability::observed_quorum(group, primary).is_some_and(|quorum| quorum.wait_count as usize > remaining)
 }
 
 fn may_exclude(desired: &Desired<'_>, evidence: &Evidence) -> Result<bool, Read> {
@@ -158,8 +191,13 @@ fn may_exclude(desired: &Desired<'_>, evidence: &Evidence) -> Result<bool, Read>
 
 /// Makes a replica acknowledge or, while it cannot, takes it out of the status.
 fn enlist(desired: &Desired<'_>, evidence: &Evidence, replica: SemiSyncReplica) -> Decision<Acknowledger> {
-    if !is_idle(desired, evidence, replica)? {
-        list(desired, replica.enabled).then(Acknowledger(Stage::Listed(replica)))
+    let has_restarted =
+        durability::member_server(desired.group, desired.name()).is_some_and(|entry| entry.start_time.is_none());
+    if has_restarted && !replica.enabled && !replica.active && may_exclude(desired, evidence)? {
+        // As a new member it counts at once. With its old entry, a failover would wait until it has caught up.
+        Actions::of(Locking::Plain).then(Acknowledger(Stage::Exclude))
+    } else if !is_idle(desired, evidence, replica)? {
+        list(desired, evidence, replica.enabled)?.then(Acknowledger(Stage::Listed(replica)))
     } else if replica.enabled {
         Actions::NONE
             .and_locked(Change::Acknowledge(false))
@@ -241,7 +279,7 @@ fn enlist_under_claim(desired: &Desired<'_>, evidence: &Evidence) -> Decision<Ac
     };
     let server = fitness::status_of(group, &desired.source.name).and_then(|status| status.server_uuid);
     if server.is_some_and(|server| receives_from(channel, server)) {
-        return list(desired, replica.enabled).then(Acknowledger(Stage::Listed(replica)));
+        return list(desired, evidence, replica.enabled)?.then(Acknowledger(Stage::Listed(replica)));
     }
     let is_due = is_left_by_controller(desired, evidence, channel)?
         && lacks_acknowledgements(evidence)?
@@ -255,7 +293,7 @@ fn enlist_under_claim(desired: &Desired<'_>, evidence: &Evidence) -> Decision<Ac
     if !is_due {
         return Actions::NONE.done(None);
     }
-    list(desired, replica.enabled)
+    list(desired, evidence, replica.enabled)?
         .and(Locking::Plain)
         .then(Acknowledger(Stage::Reconnect(Box::new(channel.clone()))))
 }

@@ -1,38 +1,48 @@
 //! Makes the primary's commits wait for the acknowledgements that the spec requires.
 
+use std::time::Duration;
+
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName, Timestamp};
 
-use super::rules::{can_do_without, is_unreachable, list, may_help_under_claim, missing_plugin_message, received_sets};
+use super::lower::{self, Lowering};
+use super::rules::{can_do_without, is_unreachable, list, members, missing_plugin_message, receives_from, waits_for};
+use super::verify::{self, Verification};
 use crate::durability::{self, AckDuty};
 use crate::fitness::{self, code};
-use crate::ownership::claim::{self, Claim};
 use crate::replica::changes::Change;
 use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, Read};
-use crate::replica::record::RecordChange;
-use crate::replica::step::{Action, Actions, Decision, Notice, Plan};
+use crate::replica::record::{Generation, RecordChange};
+use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
+
+/// How long a waiver lasts that was never needed. An administrator sets it shortly before maintenance.
+const UNUSED_WAIVER_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Reconciles the primary's semi-sync settings, and the part of the status that no replica's pass can.
 #[derive(Clone, Debug, Default)]
-pub struct Commits(Stage);
+pub struct Commits(pub(super) Stage);
 
 #[derive(Clone, Debug, Default)]
-enum Stage {
+pub(super) enum Stage {
     #[default]
     Start,
+    Lowering(Lowering),
+    /// The count is not too high.
+    List(SemiSyncSource),
     /// With whether every site that is not excluded already counts as a possible client.
     Count(SemiSyncSource, bool),
     /// With the retired sites that are still to be checked.
     Exclude(Clients, Vec<SiteName>),
     Enforce(Clients),
+    Verifying(Verification),
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Clients {
+pub(super) struct Clients {
     source: SemiSyncSource,
     /// How many sites may be among the semi-sync clients.
     known: u64,
@@ -41,43 +51,49 @@ struct Clients {
 impl Plan for Commits {
     type Output = Option<String>;
 
-    fn next(&self, desired: &Desired<'_>, evidence: &Evidence, _: Timestamp) -> Decision<Self> {
+    fn next(&self, desired: &Desired<'_>, evidence: &Evidence, now: Timestamp) -> Decision<Self> {
         match &self.0 {
             Stage::Start => start(desired, evidence),
+            Stage::Lowering(stage) => lower::next(stage, desired, evidence, now),
+            Stage::List(source) => list_primary(desired, evidence, *source),
             Stage::Count(source, suspects_all) => count_clients(desired, evidence, *source, *suspects_all),
             Stage::Exclude(clients, sites) => match sites.split_first() {
-                Some((site, rest)) => Actions::NONE
-                    .and_if(
-                        can_do_without(desired, evidence, site, false)?,
-                        RecordChange::Exclude(site.clone()),
-                    )
-                    .then(Self(Stage::Exclude(*clients, rest.to_vec()))),
-                None => release(desired, evidence, Some(clients.source), |actions| {
-                    actions.then(Self(Stage::Enforce(*clients)))
-                }),
+                Some((site, _)) if can_do_without(desired, evidence, site, false)? => {
+                    Actions::of(RecordChange::Exclude(site.clone(), Generation::of(desired.group))).abandon()
+                }
+                Some((_, rest)) => Actions::NONE.then(Self(Stage::Exclude(*clients, rest.to_vec()))),
+                None => release(desired, evidence, *clients),
             },
-            Stage::Enforce(clients) => enforce(desired, evidence, *clients),
+            Stage::Enforce(clients) => enforce(desired, evidence, *clients, now),
+            Stage::Verifying(stage) => verify::next(stage, desired, evidence),
         }
     }
 }
 
 fn start(desired: &Desired<'_>, evidence: &Evidence) -> Decision<Commits> {
+    if !durability::may_change_count(desired.group) || !desired.is_allowed_by(desired.group) {
+        return Actions::NONE.abandon();
+    }
     let found = evidence.semi_sync()?;
-    if claim::holder(desired.group) != Claim::Free {
-        if !may_help_under_claim(desired) {
-            return Actions::NONE.abandon();
-        }
-        return release(desired, evidence, found.source, |actions| actions.done(None));
+    if desired.group.spec.wait_count().is_none() {
+        return disable(desired, evidence, found)?.done(None);
     }
-    if durability::wait_count(&desired.group.spec).is_none() {
-        return disable(desired, found).done(None);
+    match found.source {
+        Some(source) => lower::begin(desired, evidence, source),
+        None => withdraw(desired, evidence, 0, missing_plugin_message("semisync_source")),
     }
-    let Some(source) = found.source else {
-        return record_in_force(desired.group, None).done(Some(missing_plugin_message("semisync_source")));
-    };
-    // The primary will be the first replica of its successor, and may acknowledge from then on.
-    let actions = if desired.site.role.may_acknowledge() {
-        list(desired, found.replica.is_some_and(|replica| replica.enabled))
+}
+
+/// The primary will be the first replica of its successor, and may acknowledge from then on.
+fn list_primary(desired: &Desired<'_>, evidence: &Evidence, source: SemiSyncSource) -> Decision<Commits> {
+    let (group, site) = (desired.group, desired.name());
+    let is_unsettled = !durability::is_listed_acker(group, site) || durability::is_unverified(group, site);
+    let actions = if desired.site.role.may_acknowledge() && is_unsettled {
+        list(
+            desired,
+            evidence,
+            evidence.semi_sync()?.replica.is_some_and(|replica| replica.enabled),
+        )?
     } else {
         Actions::NONE
     };
@@ -85,19 +101,30 @@ fn start(desired: &Desired<'_>, evidence: &Evidence) -> Decision<Commits> {
 }
 
 /// Returns to asynchronous replication. Only settings that Bloodraven made are undone.
-fn disable(desired: &Desired<'_>, found: SemiSync) -> Actions {
+fn disable(desired: &Desired<'_>, evidence: &Evidence, found: SemiSync) -> Result<Actions, Read> {
     if desired.group.status.semi_sync.is_none() {
-        return Actions::NONE;
+        return Ok(Actions::NONE);
     }
     let mut actions = Actions::of(RecordChange::Disable);
     if found.source.is_some_and(|source| source.enabled && source.lossless) {
-        actions = actions.and_locked(Change::StopWaiting).and(Notice::CommitsDoNotWait);
+        // The spec may have changed back before the lock is taken, and another pass may have recorded a count.
+        let alone = RecordChange::Lower {
+            server: evidence.executed()?.0,
+            count: 0,
+            stall: None,
+        };
+        actions = actions
+            .and(Locking::Plain)
+            .and(alone)
+            .and(Change::StopWaiting)
+            .and(Action::Unlock)
+            .and(Notice::CommitsDoNotWait);
     }
     let is_listed = durability::is_listed_acker(desired.group, desired.name());
     if is_listed && found.replica.is_some_and(|replica| replica.enabled) {
         actions = actions.and_locked(Change::Acknowledge(false));
     }
-    actions.and_if(is_listed, RecordChange::Unlist(desired.name().clone()))
+    Ok(actions.and_if(is_listed, RecordChange::Unlist(desired.name().clone())))
 }
 
 fn count_clients(
@@ -142,27 +169,27 @@ fn retired_sites(desired: &Desired<'_>) -> Vec<SiteName> {
 
 /// A replica does not acknowledge a transaction that it received before it began to acknowledge, or whose acknowledgement was
 /// lost with a connection. The commit then waits until a later one is acknowledged, so an empty one is committed.
-fn release(
-    desired: &Desired<'_>,
-    evidence: &Evidence,
-    source: Option<SemiSyncSource>,
-    then: impl FnOnce(Actions) -> Decision<Commits>,
-) -> Decision<Commits> {
-    if source.is_some_and(|source| source.waiting > 0 && source.clients >= source.wait_for)
-        && let Some(gtid) = find_releasing_gtid(desired, evidence)?
+fn release(desired: &Desired<'_>, evidence: &Evidence, clients: Clients) -> Decision<Commits> {
+    let (source, next) = (clients.source, Commits(Stage::Enforce(clients)));
+    if source.waiting > 0 && source.clients >= source.wait_for
+        && let Some(gtid) = find_releasing_gtid(desired, evidence, source)?
         // If acknowledgements do not arrive at all, each attempt leaves one more waiting session.
         && evidence.may_restart(FAILING_MAX_BACKOFF)?
     {
         return match evidence.confirmed()? {
-            Some(_) => then(Actions::of(Action::ReleaseCommits(gtid))),
+            Some(_) => Actions::of(Action::ReleaseCommits(gtid)).then(next),
             None => Actions::NONE.abandon(),
         };
     }
-    then(Actions::NONE)
+    Actions::NONE.then(next)
 }
 
-fn find_releasing_gtid(desired: &Desired<'_>, evidence: &Evidence) -> Result<Option<GtidSet>, Read> {
-    let commits = evidence.commits.as_ref().ok_or(Read::Commits)?;
+fn find_releasing_gtid(
+    desired: &Desired<'_>,
+    evidence: &Evidence,
+    source: SemiSyncSource,
+) -> Result<Option<GtidSet>, Read> {
+    let commits = evidence.commits()?;
     if (commits.waiting.as_ref()).is_none_or(|commit| commit.cause != CommitWait::Acknowledgement) {
         return Ok(None);
     }
@@ -174,56 +201,107 @@ fn find_releasing_gtid(desired: &Desired<'_>, evidence: &Evidence) -> Result<Opt
             code::SOURCE_HISTORY_SHRANK,
         )
     };
-    let received = received_sets(desired, evidence, *server, is_comparable)?;
-    Ok(durability::releasing_gtid(
-        &desired.group.spec,
-        *server,
-        commits,
-        &received,
-    ))
+    let members = members(desired, evidence, &GtidSet::new(), is_comparable)?
+        .iter()
+        .map(|member| &member.server);
+    let connected = members.filter(|member| member.channels.iter().any(|channel| receives_from(channel, *server)));
+    let received: Vec<GtidSet> = connected.map(|member| member.transactions()).collect();
+    Ok(durability::releasing_gtid(source.wait_for, *server, commits, &received))
 }
 
-fn enforce(desired: &Desired<'_>, evidence: &Evidence, Clients { source, known }: Clients) -> Decision<Commits> {
+fn enforce(
+    desired: &Desired<'_>,
+    evidence: &Evidence,
+    Clients { source, known }: Clients,
+    now: Timestamp,
+) -> Decision<Commits> {
     let (group, clients) = (desired.group, source.clients);
-    let wait_count = group.spec.semi_sync.wait_count;
-    let shortage = |meanwhile: &str| {
-        (clients < u64::from(wait_count)).then(|| {
-            format!("the number of acknowledging sites is {clients} and spec.semiSync.waitCount is {wait_count}: {meanwhile}")
-        })
-    };
-    if clients > known {
-        return record_in_force(group, None).done(Some(format!(
+    let obstacle = if clients > known {
+        Some(format!(
             "{clients} replicas acknowledge commits, but only {known} are known to the group; turn off rpl_semi_sync_replica_enabled on the others"
-        )));
+        ))
+    } else if durability::has_outdated_sidecar(group, desired.name()) {
+        Some(format!(
+            "its sidecar has never responded, or is too old for a group without spec.durability; to upgrade it, run: kubectl bloodraven rollout {}",
+            group.key.name
+        ))
+    } else if source.enabled && source.lossless && !source.active {
+        Some("the server has fallen back to asynchronous replication: writes are not protected until a replica has caught up".to_owned())
+    } else {
+        None
+    };
+    if let Some(obstacle) = obstacle {
+        return withdraw(desired, evidence, 0, obstacle);
     }
-    if source.enabled && source.lossless && source.wait_for == u64::from(wait_count) {
-        if !source.active {
-            return record_in_force(group, None).done(Some(
-                "the server has fallen back to asynchronous replication: writes are not protected until a replica has caught up"
-                    .to_owned(),
-            ));
-        }
-        let (server_uuid, _) = *evidence.executed()?;
-        return record_in_force(
-            group,
-            Some(SemiSyncInForce {
-                server_uuid,
-                wait_count,
-            }),
-        )
-        .done(shortage("writes wait until there are more"));
+    let (server, _) = *evidence.executed()?;
+    let recorded = durability::recorded_count(group, server);
+    if recorded > waits_for(source) {
+        return withdraw(
+            desired,
+            evidence,
+            waits_for(source),
+            "its semi-sync settings were changed, and are being restored".to_owned(),
+        );
     }
-    let actions = record_in_force(group, None);
-    match shortage("until there are more, writes do not wait and are not protected") {
-        Some(problem) => actions.done(Some(problem)),
-        None => actions
-            .and_locked(Change::RequireAcknowledgements(wait_count))
-            .and(Notice::CommitsWait(wait_count))
-            .done(None),
+    match waiver_step(group, recorded, source, now) {
+        // The waiver must be known to have been used before the count is raised, or it would last for its whole lifetime.
+        Some(action) => Actions::of(action).abandon(),
+        None => verify::begin(desired, source, recorded, now),
     }
 }
 
-fn record_in_force(group: &Group, seen: Option<SemiSyncInForce>) -> Actions {
-    let recorded = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
-    Actions::NONE.and_if(recorded != seen, RecordChange::InForce(seen))
+/// Makes the record promise no more than `count`, because the server's settings or clients already contradict it.
+fn withdraw(desired: &Desired<'_>, evidence: &Evidence, count: u32, problem: String) -> Decision<Commits> {
+    if durability::in_force(desired.group).is_none() {
+        return Actions::NONE.done(Some(problem));
+    }
+    // A fence or a restart turns semi-sync off too. The record then still holds, and a failover is about to need it.
+    let server = evidence.server()?;
+    if !server.serves_writes() {
+        return Actions::NONE.abandon();
+    }
+    let is_overstated = durability::recorded_count(desired.group, server.server_uuid) > count;
+    let change = RecordChange::Lower {
+        server: server.server_uuid,
+        count,
+        stall: None,
+    };
+    Actions::NONE.and_if(is_overstated, change).done(Some(problem))
+}
+
+/// The next step in the life of a waiver: it is noticed, it is used, and it ends when the floor is met again.
+fn waiver_step(group: &Group, recorded: u32, source: SemiSyncSource, now: Timestamp) -> Option<Action> {
+    let (end, floor) = (group.status.semi_sync.as_ref()?.waiver_end, group.spec.min_wait_count());
+    let set_end = |time| Some(RecordChange::WaiverEnd(time).into());
+    match end {
+        None if !durability::is_waived(group) => None,
+        Some(_) if !durability::is_waived(group) => set_end(None),
+        _ if recorded < floor => set_end(Some(now.whole_seconds())).filter(|_| end.is_none_or(|end| end > now)),
+        None => set_end(Some(now.after(UNUSED_WAIVER_LIFETIME).whole_seconds())),
+        Some(end) => (now >= end && source.clients >= floor.into()).then_some(Action::EndWaiver),
+    }
+}
+
+/// The primary's problem while the record has this count and this many replicas are connected.
+pub(super) fn describe_shortfall(group: &Group, recorded: u32, source: SemiSyncSource) -> Option<String> {
+    let (floor, goal, clients) = (durability::floor(group), group.spec.wait_count()?, source.clients);
+    if clients < floor.into() {
+        let meanwhile = if waits_for(source) > 0 {
+            "writes wait until there are more"
+        } else {
+            "until there are more, writes do not wait and are not protected"
+        };
+        Some(format!(
+            "the number of acknowledging sites is {clients} and the floor of spec.semiSync is {floor}: {meanwhile}"
+        ))
+    } else if recorded == 0 {
+        Some("the primary is alone: until a replica has caught up, its writes have no second copy, and no site replaces it automatically".to_owned())
+    } else {
+        (recorded < goal).then(|| {
+            format!(
+                "commits wait for only {}, and spec.semiSync.waitCount is {goal}",
+                counted(recorded, "acknowledgement")
+            )
+        })
+    }
 }

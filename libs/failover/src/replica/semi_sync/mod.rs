@@ -1,17 +1,20 @@
 //! The plans that enforce `spec.durability`. Each returns the problem that keeps its site from meeting the spec, if any.
 //!
+//! They keep the invariant of [`crate::durability`] with two procedures.
+//!
 //! ```text
-//! replica    list the site ─► enable semi-sync ─► restart the receiver
-//! primary    enough replicas acknowledge ─► set wait count, no fallback, enable ─► record as in force
+//! weaken   role lock ─► write the record, with a new generation ─► statement
+//! verify   read the generation ─► statement ─► start times ─► barrier ─► members have it ─► write if the generation is unchanged
 //! ```
 //!
-//! An emergency failover relies on the status. It is therefore written before a site starts acknowledging or a primary
-//! waits for fewer replicas, and after the opposite changes. Nothing here stalls writes that were flowing: the primary
-//! starts waiting only once enough replicas acknowledge.
+//! Admitting a member and lowering the count weaken. Raising the count, removing a member and renewing a start time verify. So
+//! the record never promises more than the servers do, wherever a pass ends, and whatever a stale second one does.
 
 mod acknowledger;
 mod commits;
+mod lower;
 mod rules;
+mod verify;
 
 pub use acknowledger::Acknowledger;
 pub use commits::Commits;

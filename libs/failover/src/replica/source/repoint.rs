@@ -21,6 +21,7 @@ use crate::repair::rejoin;
 use crate::replica::changes::{self, Change};
 use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, Read};
+use crate::replica::record::RecordChange;
 use crate::replica::result::ConvergenceResult;
 use crate::replica::step::{Action, Actions, Decision, Notice, Plan};
 use crate::view::{ServerView, points_to};
@@ -211,9 +212,10 @@ impl Attempt<'_> {
             // Dropping a partial transaction connects the receiver to the primary. It must not acknowledge commits into a
             // relay log that is about to be deleted.
             Actions::NONE
+                .and_if(self.group.spec.wait_count().is_some(), Change::Acknowledge(false))
                 .and_if(
-                    durability::wait_count(&self.group.spec).is_some(),
-                    Change::Acknowledge(false),
+                    !unapplied.is_empty() && durability::member_server(self.group, log.site).is_some(),
+                    RecordChange::ForgetStart(log.site.clone()),
                 )
                 .and(Action::DropPartialTransaction)
                 .and(Change::StopThreads)

@@ -6,7 +6,7 @@ use bloodraven_failover::Write;
 use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, DragonflyPlannedFailoverSpec, DragonflySpec, FailoverRecord, PlannedFailoverHold,
-    PlannedFailoverSpec, SidecarSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
+    PlannedFailoverSpec, SemiSyncInForce, SemiSyncStatus, SidecarSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
 };
 use bloodraven_types::hold::StandingHold;
 use bloodraven_types::{
@@ -103,7 +103,7 @@ pub(crate) fn orders() -> Group {
             write_lease: WriteLeaseSpec { enabled: false },
             split_brain_policy: bloodraven_types::group::SplitBrainPolicySpec::default(),
             replication: bloodraven_types::group::ReplicationSpec::default(),
-            durability: bloodraven_types::enums::Durability::Async,
+            durability: Some(bloodraven_types::enums::Durability::Async),
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
@@ -241,4 +241,16 @@ pub(crate) fn failover_to(target: &str) -> bloodraven_types::group::FailoverReco
         promotion_gtid_executed: None,
         last_replica_session: None,
     }
+}
+
+/// Records that the commits of `primary` wait for one acknowledgement of `members`.
+pub(crate) fn set_in_sync(group: &mut Group, primary: &str, members: &[&str]) {
+    group.status.semi_sync = Some(SemiSyncStatus {
+        ackers: members.iter().map(|name| site(name)).collect(),
+        in_force: Some(SemiSyncInForce {
+            server_uuid: server(primary),
+            wait_count: 1,
+        }),
+        ..SemiSyncStatus::default()
+    });
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bloodraven_failover::durability;
 use bloodraven_failover::replica::comparison::{Comparison, Verdict};
 use bloodraven_failover::replica::{
-    Action, Change, ConvergenceResult, Desired, Evidence, Mandate, Plan, Read, SourceState, Then,
+    Action, Change, ConvergenceResult, Desired, Evidence, Mandate, Member, Plan, Read, SourceState, Then,
 };
 use bloodraven_failover::view::ServerView;
 use bloodraven_gtid::GtidSet;
@@ -81,7 +81,7 @@ impl Replica {
                     assert!(evidence.locked.is_some(), "{change:?} without the role lock");
                     self.apply(change);
                 } else if let Action::Record(change) = &action {
-                    self.group = change.apply(&self.group);
+                    self.group = change.apply(&self.group)?;
                 } else if matches!(action, Action::Lock(_) | Action::Unlock) {
                     evidence.locked = (action != Action::Unlock).then(|| Box::new(self.group.clone()));
                 }
@@ -121,7 +121,11 @@ impl Replica {
                     enabled: self.acknowledges,
                     active: self.acknowledges && view.is_receiving(),
                 });
-                evidence.semi_sync = Some(SemiSync { source: None, replica });
+                evidence.semi_sync = Some(SemiSync {
+                    source: None,
+                    replica,
+                    server: None,
+                });
             }
             Read::HasNoDataChanges { .. } => evidence.has_no_data_changes = Some(false),
             Read::Comparison { replica, harmless } => {
@@ -138,9 +142,9 @@ impl Replica {
             Read::IsSourceStarved => evidence.is_source_starved = Some(durability::is_starved(WAITING)),
             Read::SourceState => {
                 evidence.source_state = Some(SourceState {
-                    clients: 2,
+                    semi_sync: Some(SemiSyncSource { clients: 2, ..WAITING }),
                     server: server(IAD),
-                    executed: history(),
+                    barrier: history(),
                 })
             }
             Read::SourceCommits => evidence.source_commits.insert(CommitActivity::default()).semi_sync = Some(WAITING),
@@ -148,22 +152,34 @@ impl Replica {
                 evidence.has_source_applied = Some(history().contains(&transactions))
             }
             Read::Witnesses => evidence.witnesses = Some(self.witnesses.clone()),
-            Read::Peers { sites } => {
-                let peers = sites.iter().filter_map(|name| {
-                    let gtid_executed = self.witnesses.get(name)?.to_string();
-                    ServerObservation {
-                        gtid_executed,
-                        ..servers::replica(name.as_str())
-                    }
-                    .try_into()
-                    .ok()
+            Read::Members { sites, .. } => {
+                let members = sites.into_iter().filter_map(|site| {
+                    let observation = ServerObservation {
+                        gtid_executed: self.witnesses.get(&site)?.to_string(),
+                        ..servers::replica(site.as_str())
+                    };
+                    let replica = Some(SemiSyncReplica {
+                        enabled: true,
+                        active: true,
+                    });
+                    Some(Member {
+                        site,
+                        server: observation.try_into().ok()?,
+                        semi_sync: SemiSync {
+                            source: None,
+                            replica,
+                            server: None,
+                        },
+                    })
                 });
-                evidence.peers = Some(peers.collect());
+                evidence.members = Some(members.collect());
             }
             Read::Outside { .. } | Read::HasTables | Read::RelayLog => {
                 panic!("only the plan of a head reads an outside source")
             }
-            Read::Commits => panic!("only the primary's plan reads its own commits"),
+            Read::Commits | Read::HoldsLease { .. } => {
+                panic!("only the primary's plan reads its own commits and lease")
+            }
         }
     }
 

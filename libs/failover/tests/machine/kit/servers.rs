@@ -107,6 +107,7 @@ pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSi
             heard_source: true,
         },
         consent,
+        start_time: None,
         problems: None,
         purged: None,
         replication_login_error: None,

@@ -244,7 +244,7 @@ impl WorldState {
             return;
         }
         let Some(server) = self.servers.get(site) else { return };
-        if self.api.group().spec.durability == Durability::SemiSync {
+        if self.api.group().spec.wait_count().is_some() {
             let mut acknowledged_writes = self.history.acknowledged.iter();
             let lost = acknowledged_writes
                 .find(|one| !one.is_exempt && !server.has_executed(one.transaction))

@@ -364,9 +364,10 @@ impl WorldState {
         };
         let taken = of_repair(after) && before.epoch() != after.epoch();
         let expected = before.epoch().get() + u64::from(taken);
-        // An acknowledger is also listed under a tool's claim, if commits hang.
+        // The in-sync set also changes under a tool's claim.
         let mut listed = before.status.clone();
         listed.semi_sync.clone_from(&after.status.semi_sync);
+        listed.unverified_ackers.clone_from(&after.status.unverified_ackers);
         let enlists = listed == after.status
             && matches!(claim::holder(before), Claim::Other { kind, .. } if kind != ClaimKind::Emergency);
         // A reclone records its progress under any claim. An emergency failover may be waiting for that site.

@@ -67,9 +67,9 @@ impl WorldState {
     /// Checks that a controller does not make a server writable without the semi-sync protection that the spec
     /// requires.
     fn check_protection(&mut self, call: &Call) {
-        let wanted = durability::wait_count(&self.api.group().spec);
+        let floor = durability::floor(self.api.group());
         let waits_for = self.servers.get(&call.site).and_then(Server::required_acknowledgements);
-        if !call.by.is_empty() && wanted.is_some() && waits_for.is_none() {
+        if !call.by.is_empty() && floor > 0 && waits_for.is_none() {
             self.record_violation(
                 Invariant::Protected,
                 format_args!("\"{}\" was made writable without semi-sync protection", call.site),
@@ -231,7 +231,7 @@ impl WorldState {
         let emergency = emergency.filter(|run| run.phase == EmergencyPhase::Promoting);
         let promoted = planned.or(emergency.and_then(|run| run.target_site.as_ref()));
         let opened = promoted.and_then(|promoted| self.servers.get(promoted));
-        durability::wait_count(&group.spec).is_some()
+        group.spec.wait_count().is_some()
             && opened.is_some_and(|opened| opened.accepts_writes() && opened.site != *site)
     }
 

@@ -10,6 +10,7 @@ mod deployment;
 mod dry_run;
 mod emergency;
 mod fleet;
+mod in_sync_set;
 mod kill;
 mod lease;
 mod one_history;

@@ -90,6 +90,7 @@ impl Responder for Sidecar {
                 binary_logs: None,
                 unfenced_shutdown: None,
                 needed_key: None,
+                knows_floor: true,
             }),
         }
     }

@@ -54,7 +54,7 @@ pub(super) const MEANINGS: &[(&str, &str)] = &[
         "No client was told that these commits succeeded. They may become errant transactions.",
     ),
     (
-        "restoring the semi-sync settings, which were changed on the server; to commit without acknowledgements, set spec.durability to Async",
+        "restoring the semi-sync settings, which were changed on the server; to commit without acknowledgements, waive the floor of spec.semiSync",
         "Someone has set an `rpl_semi_sync_source_*` variable on the primary.",
     ),
     (

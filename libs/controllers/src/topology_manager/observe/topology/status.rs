@@ -1,5 +1,6 @@
 //! Builds a group's metrics and `status.sites` from what its tasks have observed.
 
+use bloodraven_failover::durability;
 use bloodraven_failover::emergency::forecast::{self, Evidence};
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::PrimaryState;
@@ -63,6 +64,8 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             .filter(|site| site.state == SiteState::Writable)
             .count();
         (self.report)(&group.key, Report::Writable(writable));
+        (self.report)(&group.key, Report::WaitCount(durability::primary_count(group)));
+        (self.report)(&group.key, Report::UnlimitedLoss(durability::has_unlimited_loss(group)));
         let now = self.ctx.clock.monotonic();
         let can_commit = |site: &SiteStatus| {
             site.state == SiteState::Writable && !fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
@@ -156,6 +159,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 }
                 status.sidecar_problem = findings.sidecar.clone().flatten();
                 status.sidecar_certificate_end = findings.certificate_end;
+                status.sidecar_knows_floor = findings.sidecar_knows_floor;
                 status.saved_tail = findings.saved_tail.clone();
                 let has_role = status.replicating || status.state == SiteState::Writable;
                 let is_logged = status.saved_tail.as_ref().is_some_and(|saved| {

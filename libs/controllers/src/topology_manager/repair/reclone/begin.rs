@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_failover::durability;
 use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey, automatic};
 use bloodraven_failover::restore::deferred;
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
@@ -120,7 +121,7 @@ async fn check_data_is_preserved<P: Ports>(
         let why = "the primary's commits hang, and no replica has all of its data; retry when the primary can commit";
         return Err(Blocked::Other(why.to_owned()));
     }
-    if rule::needs_second_copy(group, site, survey) {
+    if rule::needs_second_copy(group, site, survey) && !durability::will_run_alone_without(group, site) {
         await_second_copy(ctx, group, site).await?;
     }
     Ok(())

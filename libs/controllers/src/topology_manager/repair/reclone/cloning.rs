@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use bloodraven_failover::durability;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
 use bloodraven_failover::restore::deferred;
@@ -202,6 +203,10 @@ async fn clone_under_claim<P: Ports>(
     // A stopped receiver does not prove that an earlier attempt passed the check. Only the `Cloning` phase does.
     let is_unchecked = is_receiving || reclone.phase == ReclonePhase::Preparing;
     if is_unchecked && rule::needs_second_copy(&group, &reclone.site, &survey) {
+        if durability::will_run_alone_without(&group, &reclone.site) {
+            // The primary's pass is about to record that it is alone. Until then the site has the promised second copy.
+            return Ok(RecloneProgress::Waiting);
+        }
         // The site acknowledges commits until its receiver stops. If the reclone fails, convergence restarts it.
         if !seen.channels.is_empty() {
             session.stop_receiver().await?;

@@ -43,8 +43,10 @@ pub(crate) async fn prepare(stack: &Stack) -> TestResult {
         &["CREATE TABLE app.orders (id INT AUTO_INCREMENT PRIMARY KEY, n INT NOT NULL DEFAULT 0)"],
     )
     .await?;
-    catch_up(stack, PDX, IAD).await?;
-    catch_up(stack, ORD, IAD).await
+    for replica in stack.lab().sites().iter().filter(|node| node.site != IAD) {
+        catch_up(stack, &replica.site, IAD).await?;
+    }
+    Ok(())
 }
 
 /// Inserts rows, one transaction each.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::lab::{CacheImplementation, ExtractedTree, Part, ProcessName, SiteRole};
+use bloodraven_stack::lab::{CacheImplementation, ExtractedTree, Part, ProcessName};
 use bloodraven_stack::{Stack, StackOptions};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
@@ -20,10 +20,7 @@ fn three_candidates(hint: &str) -> StackOptions {
     let mut options = StackOptions::for_test(hint).with_cooldown();
     // Shows the locks of idle sessions, and is MySQL's default.
     options.lab.performance_schema = true;
-    for site in &mut options.lab.sites {
-        site.role = SiteRole::PrimaryCandidate;
-    }
-    options
+    options.with_three_candidates()
 }
 
 async fn delete_pod(stack: &Stack, site: &str) -> TestResult {
@@ -35,7 +32,7 @@ async fn delete_pod(stack: &Stack, site: &str) -> TestResult {
 }
 
 /// Deletes the site's pod, and stops its server when the hook returns. Fails if the hook gave up.
-async fn terminate(stack: &Stack, site: &str) -> TestResult {
+pub(crate) async fn terminate(stack: &Stack, site: &str) -> TestResult {
     delete_pod(stack, site).await?;
     let may_stop = stack.call_pre_stop_hook(site, GRACE_PERIOD).await?;
     if !may_stop {
