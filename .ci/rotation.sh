@@ -64,7 +64,7 @@ upgrade_tests() {
     # The estimate includes the first test, so that the release is not built in vain.
     system_test 25 'the image of the last release' build_last_release
     if [[ -n ${earlier:-} ]]; then
-        system_test 10 'upgrade with mixed versions' cargo xtask chaos upgrade --from bloodraven:earlier
+        system_test 15 'upgrade with mixed versions' cargo xtask chaos upgrade --from bloodraven:earlier
         system_test 35 'upgrade on Kubernetes' cargo xtask cluster test --upgrade-from "$earlier" --old-image bloodraven:earlier
     fi
 }

@@ -42,8 +42,9 @@ jobs:
           helm upgrade --install bloodraven k8s/charts/bloodraven --namespace "$NAMESPACE" --create-namespace \
             --set image.repository=bloodraven --set image.tag=dev
           helm upgrade --install orders k8s/charts/mysql-group --namespace "$NAMESPACE" \
-            --set sidecar.image.repository=bloodraven --set sidecar.image.tag=dev --set spec.durability=SemiSync --set spec.failoverCooldown=0s \
-            --set spec.replication.rejoin=Automatic --set cache.enabled=true --set mysql.resources.requests.memory=256Mi
+            --set sidecar.image.repository=bloodraven --set sidecar.image.tag=dev --set spec.failoverCooldown=0s \
+            --set-json 'sites=[{"name":"iad"},{"name":"pdx"},{"name":"ord","role":"DisasterRecovery"}]' \
+            --set cache.enabled=true --set mysql.resources.requests.memory=256Mi
           kubectl --namespace "$NAMESPACE" wait --for=condition=Ready mysqlfailovergroup/orders --timeout=10m
       - name: Run the scenarios and verify the clients' writes
         run: |

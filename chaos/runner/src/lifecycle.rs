@@ -192,7 +192,8 @@ async fn reset_group(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::R
         }
         group.wait_for_all_replicas(&SITES).await?;
     }
-    Ok(())
+    // A reclone or a failover may have left the primary alone, and no site would replace it.
+    group.set_durability(scenario.durability).await
 }
 
 /// Starts stopped servers, and waits until one site accepts writes and all others replicate from it. Returns the time

@@ -1,5 +1,5 @@
-//! The split-brain experiment: a primary that only its clients can reach, tested without the write lease, with the
-//! defaults, and with semi-synchronous durability. spec: SB-02, SB-04, SB-05
+//! The split-brain experiment: a primary that only its clients can reach, tested with the defaults, with `Async`, and
+//! with `Async` and no write lease. spec: SB-02, SB-04, SB-05
 
 use std::path::Path;
 use std::time::Instant;
@@ -24,24 +24,24 @@ const MIN_SPLIT_BRAIN_SECONDS: f64 = 5.0;
 /// One group configuration. Order matters: a group cannot be reused after its lease was disabled.
 struct Variant {
     name: &'static str,
-    durability: Durability,
+    durability: Option<Durability>,
     with_lease: bool,
 }
 
 const VARIANTS: [Variant; 3] = [
     Variant {
-        name: "semi_sync",
-        durability: Durability::SemiSync,
+        name: "default",
+        durability: None,
         with_lease: true,
     },
     Variant {
-        name: "default",
-        durability: Durability::Async,
+        name: "async",
+        durability: Some(Durability::Async),
         with_lease: true,
     },
     Variant {
         name: "lease_off",
-        durability: Durability::Async,
+        durability: Some(Durability::Async),
         with_lease: false,
     },
 ];

@@ -1,5 +1,5 @@
-//! Continuously probes which servers are writable. With `SemiSync` the clients' records cannot show this: an unfenced
-//! former primary acknowledges no writes once its replicas have switched to another source.
+//! Continuously probes which servers are writable. While commits wait for replicas, the clients' records cannot show
+//! this: an unfenced former primary acknowledges no writes once its replicas have switched to another source.
 //!
 //! ```text
 //! one session per site, on the same route as its clients ─► probes ─► writable intervals ─► overlaps

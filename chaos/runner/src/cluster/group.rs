@@ -84,7 +84,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until the group is ready with this durability, and moves the primary to the site that the faults target.
-    pub(super) async fn reset_group(&self, durability: Durability) -> anyhow::Result<Group> {
+    pub(super) async fn reset_group(&self, durability: Option<Durability>) -> anyhow::Result<Group> {
         self.patch_group(&PatchParams::default(), json!({ "spec": { "durability": durability } }))
             .await?;
         self.wait_for_recovery(READY_TIMEOUT, &mut ErrantCounts::new()).await?;
@@ -101,7 +101,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The kubelet waits longer after each crash of a container, which would count against a later scenario.
-    async fn replace_restarted_pods(&self, durability: Durability) -> anyhow::Result<()> {
+    async fn replace_restarted_pods(&self, durability: Option<Durability>) -> anyhow::Result<()> {
         for pod in self.targeted_pods().await? {
             let mut containers = pod
                 .status
@@ -127,7 +127,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until every pod is ready, and the group could fail over with its caches.
-    async fn wait_until_settled(&self, durability: Durability) -> anyhow::Result<Group> {
+    async fn wait_until_settled(&self, durability: Option<Durability>) -> anyhow::Result<Group> {
         let wait = Wait::new("the group to be ready for a failover", READY_TIMEOUT).every(POLL_INTERVAL * 4);
         loop {
             let (pods, group) = (self.targeted_pods().await?, self.group.read().await?);

@@ -12,7 +12,7 @@ use bloodraven_lab::{LocalServer, Wait, kubectl};
 use bloodraven_ledger::Report;
 use bloodraven_stack::{FailoverRequest, GroupObject};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
-use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
+use bloodraven_types::enums::{ConvergenceState, DivergentTail, Durability, EmergencyOutcome};
 use bloodraven_types::group::{READY_CONDITION, SiteStatus};
 use bloodraven_types::names::sidecar_certificate;
 use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState, Timestamp};
@@ -55,10 +55,10 @@ pub type ErrantCounts = BTreeMap<String, u64>;
 pub type Events = BTreeSet<(String, String)>;
 
 /// Whether this durability mode is in effect on the primary.
-pub fn has_durability(group: &Group, durability: Durability) -> bool {
+pub fn has_durability(group: &Group, durability: Option<Durability>) -> bool {
     let semi_sync = group.status.semi_sync.as_ref();
     let in_force = semi_sync.is_some_and(|semi_sync| semi_sync.in_force.is_some());
-    in_force == (durability == Durability::SemiSync)
+    in_force != (durability == Some(Durability::Async))
 }
 
 /// A failover group that runs in a Compose project.
@@ -186,9 +186,9 @@ impl<'a> ComposeGroup<'a> {
         self.kubectl(&["patch", "mfg", GROUP, "--subresource=status", "--type=merge", &patch])
     }
 
-    /// Sets `spec.durability` and waits until it is in effect.
-    pub async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
-        if self.object.read().await?.spec.durability != Some(durability) {
+    /// Sets or removes `spec.durability`, and waits until it is in effect.
+    pub async fn set_durability(&self, durability: Option<Durability>) -> anyhow::Result<()> {
+        if self.object.read().await?.spec.durability != durability {
             self.patch(&json!({ "durability": durability }))?;
         }
         let is_in_force = |group: &Group| has_durability(group, durability);
@@ -338,7 +338,7 @@ impl<'a> ComposeGroup<'a> {
                 .reclone
                 .as_deref()
                 .filter(|reclone| !reclone.phase.is_terminal());
-            errant_gtids(group, site).is_some() && running.is_none_or(|reclone| reclone.site.as_str() == site)
+            needs_reclone_request(group, site) && running.is_none_or(|reclone| reclone.site.as_str() == site)
         };
         let found = |group: &Group| is_replicating(group, site) || can_reclone(group) || in_vain(group);
         let group = self.wait_until(&format!("{site} being back"), found).await?;
@@ -469,9 +469,16 @@ fn is_replicating(group: &Group, name: &str) -> bool {
     })
 }
 
-/// Returns the annotation that requests a reclone of a site, if the site has errant transactions.
+/// Whether a site has errant transactions. By default it must discard a tail that was never acknowledged without a request.
+fn needs_reclone_request(group: &Group, site: &str) -> bool {
+    let is_default = group.spec.durability.is_none() && group.spec.replication.rejoin.is_none();
+    let tail = status(group, site).and_then(|status| status.divergent_tail);
+    errant_gtids(group, site).is_some() && !(is_default && tail == Some(DivergentTail::NeverAcknowledged))
+}
+
+/// Returns the annotation that requests a reclone of a site, if the site needs one.
 pub fn reclone_request(group: &Group, site: &str) -> Option<String> {
-    let set = errant_gtids(group, site)?;
+    let set = errant_gtids(group, site).filter(|_| needs_reclone_request(group, site))?;
     println!("{site} has errant transactions {set}; requesting a reclone");
     let prefix = set.get(..GTID_PREFIX_LEN).unwrap_or(&set);
     Some(format!("{RECLONE_SITE}={site}:gtidPrefix={prefix}"))

@@ -13,7 +13,7 @@ use crate::environment::ErrantCounts;
 use crate::execution::Window;
 use crate::measurements::Measurements;
 use crate::observer::Observations;
-use crate::scenario::{Bounds, Scenario};
+use crate::scenario::{Bounds, Scenario, durability_name};
 use crate::writable::{self, Probes};
 
 /// The width of the buckets in which writes are counted for the chart.
@@ -275,7 +275,10 @@ impl Outcome {
         Self {
             name: scenario.name.clone(),
             breaks: scenario.breaks(),
-            while_it: format!("{during}, load: {load}, {shape}, {durability}"),
+            while_it: format!(
+                "{during}, load: {load}, {shape}, durability: {}",
+                durability_name(*durability)
+            ),
             result: Result::Inconclusive(why),
             took_s: 0.0,
             earlier_tries: Vec::new(),

@@ -78,8 +78,8 @@ pub struct Scenario {
     pub during: Activity,
     /// The variant of the fault.
     pub shape: Shape,
-    /// The group's durability mode.
-    pub durability: Durability,
+    /// The group's `spec.durability`. `None` is the default.
+    pub durability: Option<Durability>,
     /// The bounds to check.
     pub bounds: Bounds,
 }
@@ -152,7 +152,7 @@ impl Scenario {
         let moments = enums::parse_list(annotated("during"))?;
         let shapes = enums::parse_list(annotated("shapes"))?;
         let kinds = enums::parse_list(annotated("matrix"))?;
-        let durability = annotated("durability").map_or(Ok(Durability::SemiSync), parse_durability)?;
+        let durability = annotated("durability").map(parse_durability).transpose()?;
         if let Some(shape) = shapes
             .iter()
             .find(|shape| !objects.iter().any(|object| object.fault.supports_shape(**shape)))
@@ -273,8 +273,8 @@ impl Scenario {
     /// Whether an emergency failover may lose acknowledged writes.
     pub fn may_lose_writes(&self) -> bool {
         match self.durability {
-            Durability::Async => true,
-            Durability::SemiSync => false,
+            Some(Durability::Async) => true,
+            Some(Durability::SemiSync) | None => false,
         }
     }
 
@@ -339,9 +339,9 @@ impl Scenario {
     fn with_activity(&self, during: Activity) -> Self {
         self.with(&during, |scenario| {
             scenario.during = during;
-            // With `SemiSync`, an emergency failover never waits for the lease.
+            // While commits wait for replicas, an emergency failover does not wait for the lease.
             if during == Activity::EmergencyPhase(EmergencyPhase::WaitingForLease) {
-                scenario.durability = Durability::Async;
+                scenario.durability = Some(Durability::Async);
                 scenario.bounds.without_writer += SidecarSpec::default().lease_timeout.get();
             }
         })
@@ -353,7 +353,7 @@ impl Scenario {
             scenario.load = load;
             // A partitioned primary whose commits wait for other sites acknowledges no writes, fenced or not.
             // Asynchronous replication makes a missing fence visible.
-            scenario.durability = Durability::Async;
+            scenario.durability = Some(Durability::Async);
         })
     }
 
@@ -361,10 +361,9 @@ impl Scenario {
     fn with_shape(&self, shape: Shape) -> Self {
         self.with(&shape, |scenario| {
             scenario.shape = shape;
-            // A partition tests the fence, as a load does. For a host that dies or resumes, only `SemiSync` gives a
-            // stronger guarantee.
-            if shape.is_reset() || matches!(shape, Shape::OneWayTo | Shape::OneWayFrom) {
-                scenario.durability = Durability::Async;
+            // A reset is detected at once, so under `Async` only the wait for the lease keeps two writers apart.
+            if shape == Shape::Reset {
+                scenario.durability = Some(Durability::Async);
             }
         })
     }
@@ -383,7 +382,6 @@ impl Scenario {
             Self {
                 name: format!("{}:{}", self.name, names.join(",")),
                 objects,
-                durability: Durability::Async,
                 ..self.clone()
             }
         })
@@ -495,6 +493,11 @@ fn harmless_subsets(text: Option<&str>, objects: &[Object]) -> anyhow::Result<Ve
 fn parse_bool(text: &str) -> anyhow::Result<bool> {
     text.parse()
         .with_context(|| format!("{text:?} is neither true nor false"))
+}
+
+/// The value of `spec.durability`, for reports.
+pub(crate) fn durability_name(durability: Option<Durability>) -> &'static str {
+    durability.map_or("default", |durability| durability.as_str())
 }
 
 fn parse_durability(text: &str) -> anyhow::Result<Durability> {

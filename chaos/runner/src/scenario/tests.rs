@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use bloodraven_types::enums::Durability;
+
 use super::{Activity, Load, RunKind, Scenario, Shape};
 
 const CUTS: &str = "
@@ -49,6 +51,21 @@ fn a_file_is_several_scenarios() {
     assert_eq!(scenarios[2].during, Activity::PlannedFailover);
     assert_eq!(scenarios[3].shape, Shape::Reset);
     assert_eq!(scenarios[6].breaks(), "a pod");
+}
+
+/// Only the scenarios that test the fence and the lease name a durability, and only those may lose writes.
+#[test]
+fn scenarios_run_on_the_default_durability() {
+    for scenario in Scenario::read("cuts", CUTS).unwrap() {
+        let tests_fence = ["cuts+backup-lock", "cuts+reset", "cuts:one+reset"].contains(&scenario.name.as_str());
+        assert_eq!(
+            scenario.durability,
+            tests_fence.then_some(Durability::Async),
+            "{}",
+            scenario.name
+        );
+        assert_eq!(scenario.may_lose_writes(), tests_fence, "{}", scenario.name);
+    }
 }
 
 /// If `as-written` is not the first shape, it runs at rest, so that a cluster can run it.

@@ -1,5 +1,7 @@
 //! Reads the product's messages as an administrator would: finds the commands in them, and checks whether they name a cause.
 
+use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
+
 const PREFIX: &str = "kubectl bloodraven ";
 /// Suggested commands that the soak test does not run: they change nothing, need a MySQL administrator's password, or
 /// would confirm a data comparison that was never made.
@@ -61,9 +63,12 @@ fn parse(text: &str, names: &Names<'_>) -> Option<Vec<String>> {
     (group == names.group && !IGNORED_VERBS.contains(&verb.as_str())).then_some(arguments)
 }
 
-/// Whether `text` has the command that sets `spec.durability` to `Async`.
-pub(super) fn suggests_async(text: &str) -> bool {
-    text.contains(r#"--patch '{"spec":{"durability":"Async"}}'"#)
+/// The arguments of the `kubectl` command that waives the floor, if `text` has it.
+pub(super) fn waiver(text: &str, group: &str) -> Option<[String; 4]> {
+    let annotation = format!("{WAIVE_MIN_WAIT_COUNT}=true");
+    let arguments = ["annotate", "mysqlfailovergroup", group, &annotation].map(str::to_owned);
+    text.contains(&format!("kubectl {}", arguments.join(" ")))
+        .then_some(arguments)
 }
 
 /// Whether `text` has the site's name as a word of its own.

@@ -44,13 +44,13 @@ const STANDBY_INTERVAL: u32 = 7;
 
 /// Runs the soak test; an error if an oracle was violated.
 pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
-    let seed = options.seed;
+    let (seed, has_two_sites) = (options.seed, options.sites == 2);
     if let Some(count) = options.list {
         for number in 1..=count {
             let steps = if number.is_multiple_of(STANDBY_INTERVAL) {
                 Moves::generate(seed, number).to_string()
             } else {
-                Plan::generate(seed, number).to_string()
+                Plan::generate(seed, number).for_sites(options.sites).to_string()
             };
             println!("seed {seed}, episode {number}\n{steps}");
         }
@@ -62,7 +62,11 @@ pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
         checkout: workspace.root().to_owned(),
         rejoins: options.rejoin,
         is_encrypted: options.encrypted,
+        has_two_sites,
     };
+    if has_two_sites {
+        command.push_str(" --sites 2");
+    }
     if options.rejoin {
         command.push_str(" --rejoin");
     }
@@ -105,7 +109,7 @@ async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) ->
             report.record(number, &moves, &outcome)?;
             continue;
         }
-        let plan = Plan::generate(options.seed, number);
+        let plan = Plan::generate(options.seed, number).for_sites(options.sites);
         println!("\n== seed {}, episode {number} ==\n{plan}", options.seed);
         let archives = number.is_multiple_of(ARCHIVE_INTERVAL);
         let bed = prepare(product, &plan, archives, reusable.take().filter(|_| !archives)).await?;

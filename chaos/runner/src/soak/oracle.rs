@@ -35,6 +35,8 @@ pub(super) enum Oracle {
     ReaderSkipsNothing,
     /// With `rejoin: Automatic`, a tail that the status calls never acknowledged needs no administrator.
     TailRejoins,
+    /// Once a replica is back, commits wait for it again, and a waiver of the floor ends.
+    ProtectionReturns,
 }
 
 /// A violated guarantee, with the evidence.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bloodraven_lab::ProcessName;
-use bloodraven_stack::{Component, Pair, Stack, StackOptions};
+use bloodraven_stack::{Component, Pair, Stack};
 use bloodraven_types::source::SourceState;
 use tokio::time::sleep;
 
@@ -64,14 +64,11 @@ impl Moves {
     pub(super) async fn run(&self, product: &Product, dir: &Path) -> Outcome {
         let started = Instant::now();
         let verdict = async {
-            let options = |hint| {
-                let mut options = StackOptions::for_tool(hint);
-                (options.binary_dir, options.checkout) =
-                    (Some(product.binary_dir.clone()), Some(product.checkout.clone()));
-                options.lab.single_nats = true;
-                options
-            };
-            let pair = Box::pin(Pair::up(options("soak"), options("standby"))).await?;
+            let pair = Box::pin(Pair::up(
+                product.stack_options("soak"),
+                product.stack_options("standby"),
+            ))
+            .await?;
             let verdict = Box::pin(self.run_on(&pair)).await;
             if !matches!(verdict, Ok(None)) {
                 keep_logs(&pair.first, &dir.join("first"))?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::annotation::{PLANNED_FAILOVER, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::enums::DivergentTail;
 use futures::StreamExt;
 use kube::api::{Api, DynamicObject};
@@ -37,6 +37,29 @@ impl Snapshot {
             Some("Succeeded" | "Failed") | None => annotations.is_some_and(|all| all.get(PLANNED_FAILOVER).is_some()),
             Some(_) => false,
         }
+    }
+
+    pub(super) fn is_waived(&self) -> bool {
+        let annotations = self.0.pointer("/metadata/annotations");
+        annotations.is_some_and(|all| all.get(WAIVE_MIN_WAIT_COUNT).is_some())
+    }
+
+    /// Whether the status records that the commits of this site's server wait for a replica.
+    pub(super) fn is_protected(&self, name: &str) -> bool {
+        let mut sites = self.list("/status/sites");
+        self.protected_server()
+            .is_some_and(|server| sites.any(|site| site["name"] == name && site["serverUUID"] == server))
+    }
+
+    /// The server that an emergency failover has to replace, if the status does not record that its commits waited for a replica.
+    pub(super) fn lost_lone_server(&self) -> Option<&str> {
+        let is_live = self.text("/status/emergency/phase") != Some("Ended");
+        self.text("/status/emergency/sourceServerUUID")
+            .filter(|server| is_live && Some(*server) != self.protected_server())
+    }
+
+    fn protected_server(&self) -> Option<&str> {
+        self.text("/status/semiSync/inForce/serverUUID")
     }
 
     /// Whether a failover or a reclone is in progress.

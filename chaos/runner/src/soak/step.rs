@@ -181,6 +181,33 @@ impl Step {
             )
     }
 
+    /// Whether the step can keep a replica from acknowledging commits in time: its own site, or every replica if it is at the primary.
+    pub(super) fn hinders_acknowledgements(self) -> bool {
+        if self.role == Role::Primary {
+            matches!(
+                self.action,
+                Action::CutReplicas
+                    | Action::ResetReplicas
+                    | Action::LockReplicationAccount
+                    | Action::RotatePassword(_)
+                    | Action::ResetBinaryLogs
+            )
+        } else {
+            self.action.disables_site()
+                || matches!(
+                    self.action,
+                    Action::FreezeServer
+                        | Action::NamedChannel
+                        | Action::ExtraChannel
+                        | Action::StopThread(_)
+                        | Action::Reclone
+                        | Action::ReplaceVolume
+                        | Action::Bandwidth(_)
+                        | Action::ReplicaLatency(_)
+                )
+        }
+    }
+
     /// Whether the step destroys something that a safe failover needs, even after it has been undone: a relay log, a site's
     /// data, or the record of the last writer.
     pub(super) fn destroys_evidence(self) -> bool {

@@ -25,6 +25,7 @@ pub(super) enum PermittedLoss {
 #[derive(Debug, Default)]
 pub(super) struct SiteData {
     pub(super) name: String,
+    server_uuid: String,
     is_candidate: bool,
     executed: GtidSet,
     purged: GtidSet,
@@ -43,11 +44,14 @@ impl SiteData {
             stored.extend(rows.into_iter().map(|(id, payload)| ((table, id), payload)));
         }
         let snapshot = with_timeout(Snapshot::read(&mut root, &bed.workload.tables)).await?;
-        let sets = with_timeout(root.query_first("SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged")).await?;
-        let (executed, purged): (String, String) = sets.context("the server returned no GTID sets")?;
+        let query = "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged, @@GLOBAL.server_uuid";
+        let row = with_timeout(root.query_first(query)).await?;
+        let (executed, purged, server_uuid): (String, String, String) =
+            row.context("the server returned no GTID sets")?;
         let lost_rows = oracle::lost_commits(&commits, &stored);
         Ok(Self {
             name: site.to_owned(),
+            server_uuid,
             is_candidate: bed.is_candidate(site)?,
             executed: executed.parse()?,
             purged: purged.parse()?,
@@ -123,6 +127,10 @@ impl Survey {
     pub(super) fn safe_primary(&self, replicas: usize) -> Option<&SiteData> {
         let mut complete = self.sites.iter().filter(|site| site.is_candidate && site.is_complete());
         complete.find(|site| self.others(site).filter(|other| other.can_follow(site)).count() >= replicas)
+    }
+
+    pub(super) fn has_server(&self, uuid: &str) -> bool {
+        self.sites.iter().any(|site| site.server_uuid == uuid)
     }
 
     /// The candidate that lacks the fewest acknowledged writes.

@@ -40,9 +40,25 @@ const NEW_SITE: &str = "sjc";
 pub(super) struct Product {
     pub(super) binary_dir: PathBuf,
     pub(super) checkout: PathBuf,
-    /// Whether sites rejoin automatically.
+    /// Whether the spec sets `rejoin: Automatic`. Otherwise the policy depends on the durability.
     pub(super) rejoins: bool,
     pub(super) is_encrypted: bool,
+    pub(super) has_two_sites: bool,
+}
+
+impl Product {
+    /// The options of a group with the defaults.
+    pub(super) fn stack_options(&self, hint: &str) -> StackOptions {
+        let mut options = StackOptions::for_tool(hint);
+        options.binary_dir = Some(self.binary_dir.clone());
+        options.checkout = Some(self.checkout.clone());
+        options.lab.single_nats = true;
+        if self.has_two_sites {
+            options.with_two_sites()
+        } else {
+            options
+        }
+    }
 }
 
 /// Everything stops when this is dropped.
@@ -52,8 +68,8 @@ pub(super) struct Testbed {
     pub(super) group: GroupWatch,
     pub(super) stack: Stack,
     client: kube::Client,
-    /// The one site that is not a `PrimaryCandidate`.
-    recovery_site: Mutex<String>,
+    /// The one site that is not a `PrimaryCandidate`. A group of two sites has none.
+    recovery_site: Mutex<Option<String>>,
     /// Bound and not listening, so that it refuses connections and no other process can get the port.
     closed_port: TcpSocket,
     /// The spec of [`NEW_SITE`], until it is added.
@@ -74,25 +90,25 @@ impl Testbed {
         // A fenced source waits five minutes for its target by default, which would be a promised outage. A drain that runs into
         // its limit is a fault, and has to last longer than any outage that the oracles accept.
         let limits = json!({ "maxLagWait": "10s", "drainTimeout": "2m" });
-        let mut options = StackOptions::for_tool("soak")
+        let mut options = product
+            .stack_options("soak")
             .with_network()
             .with_api_faults()
             .with_own_users()
             .with_proxies(1)
-            .with_spec("durability", json!(plan.durability))
             .with_spec("plannedFailover", limits);
+        if let Some(durability) = plan.durability {
+            options = options.with_spec("durability", json!(durability));
+        }
         if archives {
             options = options.with_backup(Storage::S3);
         }
         if product.is_encrypted {
             options = options.with_encryption();
         }
-        if !product.rejoins {
-            options = options.with_manual_rejoin();
+        if product.rejoins {
+            options = options.with_spec("replication", json!({ "rejoin": "Automatic" }));
         }
-        options.binary_dir = Some(product.binary_dir.clone());
-        options.checkout = Some(product.checkout.clone());
-        options.lab.single_nats = true;
         options
             .lab
             .mysqld_config
@@ -119,7 +135,7 @@ impl Testbed {
             let remove_last =
                 |spec: &mut Value| spare_site = spec.get_mut("sites").and_then(|sites| sites.as_array_mut()?.pop());
             recreate_group(&groups(&client, &stack), &stack.key().name, remove_last).await?;
-            if plan.durability == Durability::SemiSync {
+            if plan.waits_for_replicas() {
                 stack.wait_for_semi_sync().await?;
             }
             primary = stack.active_site().await?;
@@ -136,8 +152,8 @@ impl Testbed {
             .lab()
             .sites()
             .iter()
-            .find(|node| node.role == SiteRole::DisasterRecovery);
-        let recovery_site = Mutex::new(recovery_site.context("the lab has no DR site")?.site.clone());
+            .find(|node| node.role == SiteRole::DisasterRecovery && node.site != NEW_SITE);
+        let recovery_site = Mutex::new(recovery_site.map(|node| node.site.clone()));
         let closed_port = TcpSocket::new_v4()?;
         closed_port.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         Ok(Self {
@@ -187,9 +203,7 @@ impl Testbed {
             self.stack.add_key()?;
             self.stack.discard_staged_keys(site)?;
         }
-        if !self.rejoins {
-            self.stack.lab().start(&ProcessName::mysql(site)).await?;
-        } else if self.stack.start_server(site).await? {
+        if self.stack.start_server(site).await? {
             println!("[{site}] was rewound");
         }
         Ok(())
@@ -221,8 +235,8 @@ impl Testbed {
         let recovery_site = self.recovery_site.lock().unwrap_or_else(PoisonError::into_inner);
         let node = nodes.iter().find(|node| match role {
             Role::Primary => Some(node.site.as_str()) == primary,
-            Role::Candidate => Some(node.site.as_str()) != primary && node.site != *recovery_site,
-            Role::DisasterRecovery => node.site == *recovery_site,
+            Role::Candidate => Some(node.site.as_str()) != primary && Some(&node.site) != recovery_site.as_ref(),
+            Role::DisasterRecovery => Some(&node.site) == recovery_site.as_ref(),
         });
         Ok(node
             .with_context(|| format!("no site has the role {role:?}"))?
@@ -245,19 +259,15 @@ impl Testbed {
             );
         }
         self.patch_spec(json!({ "sites": sites })).await?;
-        name.clone_into(&mut self.recovery_site.lock().unwrap_or_else(PoisonError::into_inner));
+        *self.recovery_site.lock().unwrap_or_else(PoisonError::into_inner) = Some(name.to_owned());
         Ok(())
     }
 
-    /// Changes `spec.durability`, and waits until it is in effect and the group is healthy.
-    pub(super) async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
-        self.patch_durability(durability).await?;
+    /// Sets or removes `spec.durability`, and waits until it is in effect and the group is healthy.
+    pub(super) async fn set_durability(&self, durability: Option<Durability>) -> anyhow::Result<()> {
+        self.patch_spec(json!({ "durability": durability })).await?;
         self.stack.wait_until_settled().await?;
         Ok(())
-    }
-
-    pub(super) async fn patch_durability(&self, durability: Durability) -> anyhow::Result<()> {
-        self.patch_spec(json!({ "durability": durability })).await
     }
 
     async fn patch_spec(&self, spec: Value) -> anyhow::Result<()> {

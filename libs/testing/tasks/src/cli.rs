@@ -447,14 +447,14 @@ pub enum Driver {
 /// A standalone chaos experiment.
 #[derive(Debug, Subcommand)]
 pub enum Experiment {
-    /// Partition the primary from everything but its clients, in three configurations: without the write lease, with
-    /// the defaults, and with semi-synchronous durability.
+    /// Partition the primary from everything but its clients, in three configurations: with the defaults, with `Async`,
+    /// and with `Async` and no write lease.
     SplitBrain {
         /// Write the comparison to this file.
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
     },
-    /// Upgrade from an earlier release, one pod at a time, during client writes and failovers.
+    /// Upgrade a group of each durability from an earlier release, one pod at a time, during client writes and failovers.
     Upgrade {
         /// The image of the earlier release.
         #[arg(long, value_name = "IMAGE")]
@@ -492,7 +492,10 @@ pub struct Soak {
     /// Test the controllers, sidecar and kubectl plugin in this directory instead of building them.
     #[arg(long, value_name = "DIR")]
     pub programs: Option<PathBuf>,
-    /// Set `spec.replication.rejoin: Automatic`, start servers through `rewind.sh`, and also run `verify` and `retire`.
+    /// The number of sites: two candidates, and with 3 also a `DisasterRecovery` site.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=3))]
+    pub sites: u8,
+    /// Set `spec.replication.rejoin: Automatic` under every durability, and also run `verify` and `retire`.
     #[arg(long)]
     pub rejoin: bool,
     /// Encrypt the servers, and rotate to a new key whenever one starts.

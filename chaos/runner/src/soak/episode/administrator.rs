@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_types::enums::Durability;
-
 use super::{Abort, Episode};
 use crate::soak::advice::{self, Names};
 use crate::soak::step::{Action, Role};
+use crate::soak::testbed::with_timeout;
 
 /// How many suggested commands are tried in one write outage.
 const MAX_COMMANDS: usize = 4;
@@ -25,7 +24,7 @@ impl Episode<'_> {
     pub(super) async fn repair(&mut self) -> Result<bool, Abort> {
         let mut deadline = Instant::now() + self.outage_limit();
         let mut next_advice = Instant::now();
-        if self.bed.rejoins {
+        if self.rejoins() {
             next_advice += REJOIN_ALLOWANCE;
             deadline += REJOIN_ALLOWANCE + RECLONE_ALLOWANCE;
         }
@@ -35,6 +34,7 @@ impl Episode<'_> {
             if self.is_healthy()? {
                 self.observe(Duration::ZERO).await?;
                 if self.is_healthy()? {
+                    self.check_protection().await?;
                     return Ok(true);
                 }
             } else if state.now >= next_advice && !self.bed.group.latest().is_busy() {
@@ -92,14 +92,15 @@ impl Episode<'_> {
         Ok(false)
     }
 
-    /// Sets `Async` if the product suggests that. It weakens the guarantees, so it comes last. Returns whether a commit succeeded.
-    pub(super) async fn give_up_semi_sync(&mut self) -> anyhow::Result<bool> {
-        if !self.is_semi_sync() || !advice::suggests_async(&self.diagnosis().await?) {
+    /// Waives the floor if the product suggests that. Returns whether a commit succeeded.
+    pub(super) async fn waive_floor(&mut self) -> anyhow::Result<bool> {
+        let waiver = advice::waiver(&self.diagnosis().await?, self.bed.group_name());
+        let Some(arguments) = waiver.filter(|_| self.has_floor()) else {
             return Ok(false);
-        }
-        self.log("setting spec.durability to Async, as the status suggests");
-        self.bed.patch_durability(Durability::Async).await?;
-        self.durability = Durability::Async;
+        };
+        self.log(format!("$ kubectl {}", arguments.join(" ")));
+        with_timeout(self.bed.stack.kubectl(arguments)).await?;
+        self.may_be_alone = true;
         self.wait_for_commit(self.outage_limit()).await
     }
 

@@ -51,6 +51,7 @@ impl Episode<'_> {
                 }
                 Err(error) => self.log(format!("[{site}] skipped: {step}: {error:#}")),
             }
+            self.may_be_alone |= self.are_all_replicas_hindered()?;
             self.last_disturbance = Instant::now();
             self.promised_at = is_promised.then_some(self.last_disturbance);
         }

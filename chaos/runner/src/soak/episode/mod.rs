@@ -10,6 +10,7 @@ mod faults;
 mod harm;
 mod lifecycle;
 mod outage;
+mod protection;
 mod reader;
 mod readiness;
 mod restores;
@@ -19,12 +20,10 @@ mod tails;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bloodraven_types::enums::Durability;
-
 use super::oracle::{self, Availability, Oracle, Violation};
 use super::plan::Plan;
 use super::random::Random;
-use super::step::Step;
+use super::step::{Role, Step};
 use super::testbed::Testbed;
 use faults::{ActiveStep, Scope};
 
@@ -91,8 +90,8 @@ struct Episode<'a> {
     /// Servers that have exited without being killed by the test, and since when.
     exited_servers: BTreeMap<String, Instant>,
     has_accepted_loss: bool,
-    /// The current durability: that of the plan, until the administrator follows the advice to change it.
-    durability: Durability,
+    /// Whether the primary has had a reason to run alone since it was last seen to wait for a replica.
+    may_be_alone: bool,
     /// Whether all steps so far were harmless, and the primary has always responded.
     is_primary_sound: bool,
     /// Whether earlier damage may force a failover in this round to wait for a site.
@@ -118,7 +117,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, seed: u64, number: u32, slac
         promised_at: None,
         exited_servers: BTreeMap::new(),
         has_accepted_loss: false,
-        durability: plan.durability,
+        may_be_alone: false,
         is_primary_sound: true,
         may_wait: false,
         has_former_cause: false,
@@ -188,7 +187,8 @@ impl Episode<'_> {
             if self.bed.rejoins {
                 Box::pin(self.check_verify()).await?;
                 // A restore would lack the table that this step does not log.
-                if number.is_multiple_of(RETIREMENT_INTERVAL) && self.bed.stack.archive().is_err() {
+                let can_retire = self.bed.stack.archive().is_err() && self.bed.site(Role::DisasterRecovery).is_ok();
+                if number.is_multiple_of(RETIREMENT_INTERVAL) && can_retire {
                     Box::pin(self.retire_and_load_dump()).await?;
                 }
             }
@@ -310,8 +310,9 @@ impl Episode<'_> {
         DETECTION_ALLOWANCE + self.extra_time
     }
 
-    fn is_semi_sync(&self) -> bool {
-        self.durability == Durability::SemiSync
+    /// Whether sites rejoin automatically, as they do by default.
+    const fn rejoins(&self) -> bool {
+        self.bed.rejoins || self.plan.durability.is_none()
     }
 
     /// Keeps the first violation of each oracle.

@@ -9,7 +9,7 @@ use super::faults::ActiveStep;
 use super::{Abort, Episode};
 use crate::soak::advice;
 use crate::soak::oracle::Oracle;
-use crate::soak::step::Role;
+use crate::soak::step::{Action, Role};
 use crate::soak::survey::{SiteData, Survey};
 
 impl Episode<'_> {
@@ -19,7 +19,9 @@ impl Episode<'_> {
         let is_waiting = self.is_waiting_for_site();
         let diagnosis = self.diagnosis().await?;
         let has_obstacle = self.active.iter().any(is_obstacle);
-        let is_permitted = if has_obstacle {
+        let is_permitted = if !self.may_stop_writes() {
+            false
+        } else if has_obstacle {
             is_waiting || self.has_named_cause(&diagnosis)
         } else {
             self.may_wait
@@ -32,6 +34,10 @@ impl Episode<'_> {
         }
         if has_obstacle {
             self.checked_advice(&diagnosis).await?;
+            // An administrator who cannot bring the replicas back keeps a sound primary in service.
+            if self.is_primary_sound && self.waive_floor().await? {
+                return Ok(());
+            }
             self.undo_where(is_obstacle).await;
             if self.wait_for_commit(self.outage_limit()).await? {
                 return Ok(());
@@ -39,9 +45,15 @@ impl Episode<'_> {
         }
 
         let (survey, status) = (self.survey().await, self.status_line());
+        // Only the server of a lone primary can prove that another site has all of its writes.
+        let group = self.bed.group.latest();
+        let lacks_proof = self.is_lone_primary_lost()
+            && group
+                .lost_lone_server()
+                .is_some_and(|server| !survey.has_server(server));
         if let Some(site) = survey
-            .safe_primary(self.is_semi_sync().into())
-            .filter(|_| !self.has_lasting_cause)
+            .safe_primary(self.has_floor().into())
+            .filter(|_| !self.has_lasting_cause && !lacks_proof)
         {
             self.record(Err(Oracle::NoAdministrator.violation(format!(
                 "no site accepted writes for {:?} although every site and link is back, {} has all acknowledged writes, and \
@@ -51,7 +63,7 @@ impl Episode<'_> {
             ))));
         }
         let mut tried = Vec::new();
-        let has_writer = self.follow_advice(&mut tried).await? || self.give_up_semi_sync().await?;
+        let has_writer = self.follow_advice(&mut tried).await? || self.waive_floor().await?;
         let tried: Vec<String> = tried.iter().map(|command| command.join(" ")).collect();
         if !has_writer {
             let evidence = format!("no suggested command restores writes (tried {tried:?}); status: {status}");
@@ -73,8 +85,14 @@ impl Episode<'_> {
     pub(super) fn is_waiting_for_site(&self) -> bool {
         let group = self.bed.group.latest();
         self.active.iter().any(is_obstacle)
+            && self.may_stop_writes()
             && !group.is_ready()
             && (self.may_wait || self.has_named_cause(&group.messages()))
+    }
+
+    /// Without a floor, no fault of the replicas excuses an outage of a sound primary.
+    fn may_stop_writes(&self) -> bool {
+        !self.is_primary_sound || self.has_floor()
     }
 
     /// Reads the sites that are in service. An empty site has no tables, and is left out.
@@ -103,16 +121,20 @@ impl Episode<'_> {
         self.active.iter().any(|active| self.is_named_cause(active, diagnosis))
     }
 
-    /// Whether a step can make writes impossible until it is undone, and the diagnosis names it. The loss of the primary alone
-    /// never is such a cause, and the loss of the DR site only if it is needed to acknowledge commits.
+    /// Whether a step can make writes impossible until it is undone, and the diagnosis names it. The loss of the primary is
+    /// such a cause only if it was alone, or its successor could not meet the floor. The loss of the DR site is one only if it may
+    /// acknowledge commits.
     fn is_named_cause(&self, active: &ActiveStep, diagnosis: &str) -> bool {
         let is_needed = match active.step.role {
-            Role::Primary => false,
+            Role::Primary => {
+                self.is_lone_primary_lost() || self.has_floor() && self.bed.site(Role::DisasterRecovery).is_err()
+            }
             Role::Candidate => true,
-            Role::DisasterRecovery => self.is_semi_sync(),
+            Role::DisasterRecovery => self.plan.waits_for_replicas(),
         };
         let (action, lowercase) = (active.step.action, diagnosis.to_lowercase());
-        (is_needed && action.disables_site() && advice::mentions_site(diagnosis, &active.site))
+        let is_down = action.disables_site() || action == Action::FreezeServer;
+        (is_needed && is_down && advice::mentions_site(diagnosis, &active.site))
             || action
                 .cause_keywords()
                 .iter()

@@ -121,7 +121,7 @@ impl Episode<'_> {
             .is_some_and(|id| Some(id) != baseline.emergency_id.as_deref());
         let permitted = if self.has_accepted_loss {
             PermittedLoss::Anything
-        } else if had_emergency && !self.is_semi_sync() {
+        } else if had_emergency && !self.plan.waits_for_replicas() {
             PermittedLoss::Tail
         } else {
             PermittedLoss::Nothing

@@ -16,7 +16,7 @@ impl Episode<'_> {
                 )
             });
         let (group, mut sites) = (self.bed.group.latest(), self.bed.sites());
-        sites.retain(|site| self.bed.rejoins && !is_excused && group.has_unacknowledged_tail(site));
+        sites.retain(|site| self.rejoins() && !is_excused && group.has_unacknowledged_tail(site));
         sites
     }
 

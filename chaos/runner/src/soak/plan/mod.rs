@@ -12,6 +12,7 @@ use bloodraven_types::enums::Durability;
 use super::random::Random;
 use super::step::Role::{Candidate, DisasterRecovery, Primary};
 use super::step::{Action, Step};
+use crate::scenario::durability_name;
 
 const FILTERS: [&str; 4] = [
     "REPLICATE_WILD_IGNORE_TABLE=('app.audit%')",
@@ -23,7 +24,8 @@ const FILTERS: [&str; 4] = [
 /// One experiment on a healthy group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
-    pub(super) durability: Durability,
+    /// `None` is the default.
+    pub(super) durability: Option<Durability>,
     /// In effect for the whole episode.
     pub(super) conditions: Vec<Step>,
     /// The steps of a round are undone before the next round.
@@ -51,6 +53,22 @@ impl Plan {
         plan
     }
 
+    /// With two sites, leaves out the steps that need the DR site.
+    pub(super) fn for_sites(mut self, count: u8) -> Self {
+        let is_possible = |step: &Step| count > 2 || step.role != DisasterRecovery && step.action != Action::SwapRoles;
+        self.conditions.retain(is_possible);
+        for round in &mut self.rounds {
+            round.retain(is_possible);
+        }
+        self.rounds.retain(|round| !round.is_empty());
+        self
+    }
+
+    /// Whether commits wait for replicas, so that no automatic action may lose an acknowledged write.
+    pub(super) fn waits_for_replicas(&self) -> bool {
+        self.durability != Some(Durability::Async)
+    }
+
     /// Adds a site just before the first round, which then meets its clone.
     fn add_site(&mut self, random: &mut Random) {
         let is_excluded = self.has(|action| matches!(action, Action::SwapRoles | Action::ReplaceVolume));
@@ -66,7 +84,7 @@ impl Plan {
     /// Failovers of a group with unusual settings, which is repaired after each of them.
     fn unusual_settings(random: &mut Random) -> Self {
         let mut plan = Self {
-            durability: random.pick([Durability::Async, Durability::SemiSync]),
+            durability: durability(random),
             conditions: Vec::new(),
             rounds: Vec::new(),
             is_stacked: false,
@@ -134,6 +152,10 @@ impl Plan {
     fn steps(&self) -> impl Iterator<Item = &Step> {
         self.conditions.iter().chain(self.rounds.iter().flatten())
     }
+}
+
+fn durability(random: &mut Random) -> Option<Durability> {
+    random.pick([None, None, None, Some(Durability::SemiSync), Some(Durability::Async)])
 }
 
 fn condition(random: &mut Random) -> Step {
@@ -233,7 +255,7 @@ fn final_trigger(random: &mut Random) -> Vec<Step> {
 
 impl fmt::Display for Plan {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "  durability: {}", self.durability)?;
+        write!(formatter, "  durability: {}", durability_name(self.durability))?;
         if self.is_stacked {
             formatter.write_str(", no repairs between rounds")?;
         }
@@ -273,6 +295,27 @@ mod tests {
                 later.all(|step| (step.action, step.role) != (Action::ReplaceVolume, Primary)),
                 "{plan}"
             );
+        }
+    }
+
+    /// Most plans run on the default, and each explicit durability has its share.
+    #[test]
+    fn most_plans_use_the_default_durability() {
+        let count = |durability| {
+            let plans = (0..2000).map(|episode| Plan::generate(1, episode));
+            plans.filter(|plan| plan.durability == durability).count()
+        };
+        assert!(count(None) > 1000);
+        assert!(count(Some(Durability::SemiSync)) > 300 && count(Some(Durability::Async)) > 300);
+    }
+
+    /// A plan for two sites has no step for a third one.
+    #[test]
+    fn two_sites_have_no_recovery_site() {
+        for plan in (0..2000).map(|episode| Plan::generate(1, episode)) {
+            assert_eq!(plan.clone().for_sites(3), plan);
+            let plan = plan.for_sites(2);
+            assert!(plan.steps().all(|step| step.role != DisasterRecovery), "{plan}");
         }
     }
 

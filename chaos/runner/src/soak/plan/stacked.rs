@@ -2,9 +2,7 @@
 //!
 //! Each kind of plan draws from only a few kinds of steps. Drawn from all of them, steps that interact would rarely meet.
 
-use bloodraven_types::enums::Durability::{Async, SemiSync};
-
-use super::{FILTERS, Plan, trigger};
+use super::{FILTERS, Plan, durability, trigger};
 use crate::soak::random::Random;
 use crate::soak::step::Role::{Candidate, DisasterRecovery, Primary};
 use crate::soak::step::{Action, Role, Step};
@@ -29,9 +27,11 @@ pub(super) fn crashes(random: &mut Random) -> Plan {
 
 /// The replicas and their links fail while the primary is sound. It may crash in the end.
 pub(super) fn troubled_replicas(random: &mut Random) -> Plan {
-    let rounds = match random.below(4) {
+    let rounds = match random.below(6) {
         0 => vec![crash_during_trouble(random)],
         1 => vec![replica_trouble(random, 40), crash(random)],
+        2 => vec![lost_replicas(random), crash(random)],
+        3 => vec![crash_without_replicas(random)],
         _ => vec![replica_trouble(random, 40), replica_trouble(random, 40)],
     };
     plan(applications(random), rounds, random)
@@ -54,8 +54,7 @@ pub(super) fn maintenance(random: &mut Random) -> Plan {
 
 fn plan(conditions: Vec<Step>, rounds: Vec<Vec<Step>>, random: &mut Random) -> Plan {
     Plan {
-        // `SemiSync` promises more, so the oracles can detect more.
-        durability: random.pick([Async, SemiSync, SemiSync, SemiSync]),
+        durability: durability(random),
         conditions,
         rounds,
         is_stacked: true,
@@ -85,6 +84,26 @@ fn crash_during_trouble(random: &mut Random) -> Vec<Step> {
     let mut steps = replica_trouble(random, 80);
     steps.push(Action::KillServer.at(Primary).after(random.pick([2, 7, 7])));
     steps
+}
+
+/// The replicas stay away until the round ends, so writes have to resume without them.
+fn lost_replicas(random: &mut Random) -> Vec<Step> {
+    let faults = [
+        Action::KillServer,
+        Action::KillServer,
+        Action::Isolate,
+        Action::FreezeServer,
+    ];
+    replicas(random).map(|role| random.pick(faults).at(role)).into()
+}
+
+/// The primary dies before, while or after it begins to run alone, and the replicas return before it does.
+fn crash_without_replicas(random: &mut Random) -> Vec<Step> {
+    let delay = random.pick([1, 4, 8]);
+    let replicas = lost_replicas(random)
+        .into_iter()
+        .map(|step| step.with_duration(delay + 3));
+    replicas.chain([Action::KillServer.at(Primary).after(delay)]).collect()
 }
 
 /// Passing faults of the replicas or their links, possibly while their appliers are behind.
