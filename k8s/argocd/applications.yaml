@@ -45,6 +45,11 @@ spec:
     path: k8s/charts/mysql-group
     helm:
       valuesObject:
+        # The chart cannot look up an installed group's roles here.
+        sites:
+          - {name: iad, role: PrimaryCandidate}
+          - {name: pdx, role: PrimaryCandidate}
+          - {name: ord, role: PrimaryCandidate}
         sidecar: {image: {repository: registry.example.com/bloodraven}}
         isolation: {accounts: true, certificates: true}
         controllers: {mysqlSecret: orders-accounts}

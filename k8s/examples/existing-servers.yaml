@@ -9,9 +9,6 @@ spec:
     accountsSecret: orders-accounts
     # `prepare` creates this Secret.
     sidecarsSecret: orders-controllers
-  # Once the group is healthy, add these to lose nothing in a crash and to restore redundancy; see k8s/docs/rejoin.md.
-  # durability: SemiSync
-  # replication: {rejoin: Automatic}
   sites:
     # Each host must be fully qualified and reach exactly one server, ready or not, on port 3306 and its sidecar on port
     # 8443.
@@ -22,7 +19,7 @@ spec:
       role: PrimaryCandidate
       host: mysql-orders-pdx.shop.svc
     - name: ord
-      role: DisasterRecovery
+      role: PrimaryCandidate
       host: mysql-orders-ord.shop.svc
 ---
 # Node drains may evict only one site at a time. A pod may match only one budget, so omit this if you have one.

@@ -5,9 +5,6 @@ metadata:
   name: orders
   namespace: default
 spec:
-  durability: SemiSync
-  replication:
-    rejoin: Automatic
   sites:
     - name: iad
       role: PrimaryCandidate

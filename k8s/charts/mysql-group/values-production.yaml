@@ -5,11 +5,6 @@ sites:
   - {name: pdx, role: PrimaryCandidate, nodeSelector: {topology.kubernetes.io/zone: us-east-1b}}
   - {name: ord, role: PrimaryCandidate, nodeSelector: {topology.kubernetes.io/zone: us-east-1c}}
 
-spec:
-  durability: SemiSync
-  replication:
-    rejoin: Automatic
-
 sidecar:
   image:
     repository: registry.example.com/bloodraven

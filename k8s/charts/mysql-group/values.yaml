@@ -3,9 +3,11 @@
 # Name of the group. Default: the release name. Cannot be changed later.
 group: ""
 
-# The sites. At least two must be PrimaryCandidate (can become primary). DisasterRecovery keeps a copy of the data, and
-# ReadOnly serves reads. You can add a site at any position, and remove one after `kubectl bloodraven retire`, but never
+# The sites, two or more. You can add a site at any position, and remove one after `kubectl bloodraven retire`, but never
 # rename one. Each site may have:
+#   role: PrimaryCandidate (can become primary; at least two), DisasterRecovery (keeps a copy of the data) or ReadOnly (serves
+#     reads). Default: the installed site's role, and PrimaryCandidate for a new site. Name the roles with Argo CD or `helm
+#     template`, which cannot look them up: with accounts.existingSecret, they render the list below with ord as DisasterRecovery.
 #   nodeSelector, tolerations, affinity: where its server and cache run, in addition to the values of the same names below.
 #   settings: MySQL options that override mysql.settings. They are command-line arguments, so add no quotes of their own.
 #   resources: replaces mysql.resources.
@@ -14,16 +16,15 @@ group: ""
 #     nodeTaints=true in the bloodraven chart; see k8s/docs/routing.md.
 sites:
   - name: iad
-    role: PrimaryCandidate
   - name: pdx
-    role: PrimaryCandidate
   - name: ord
-    role: DisasterRecovery
 
 # The initial primary. Default: the first PrimaryCandidate. Ignored after the first failover.
 firstPrimary: ""
 
-# Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync` and `replication: {rejoin: Automatic}`. See k8s/docs/spec.md.
+# Further fields of the MysqlFailoverGroup's spec; see k8s/docs/spec.md. By default no automatic failover loses a write.
+# An upgrade keeps the installed durability, semiSync.waitCount, semiSync.minWaitCount, replication.rejoin and
+# replication.maxDataLossSeconds if they are omitted here, and prints the command that resets each.
 # `source: {host: …}` makes the group a standby; its Secret is mysql-<group>-source by default. See k8s/docs/migration.md.
 spec: {}
 

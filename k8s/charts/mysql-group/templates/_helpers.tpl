@@ -153,8 +153,9 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 
 {{- define "mysql-group.firstPrimary" -}}
 {{- $first := .Values.firstPrimary -}}
+{{- $roles := include "mysql-group.roles" . | fromJson -}}
 {{- range .Values.sites -}}
-{{- if and (not $first) (eq .role "PrimaryCandidate") -}}
+{{- if and (not $first) (eq (get $roles .name) "PrimaryCandidate") -}}
 {{- $first = .name -}}
 {{- end -}}
 {{- end -}}
@@ -165,6 +166,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- define "mysql-group.check" -}}
 {{- $names := list -}}
 {{- $candidates := list -}}
+{{- $roles := include "mysql-group.roles" . | fromJson -}}
 {{- range .Values.sites -}}
 {{- if has .name $names -}}
 {{- fail (printf "sites: duplicate site name %q" .name) -}}
@@ -173,7 +175,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- fail (printf "sites: %q is reserved for a group-wide Service; choose another site name" .name) -}}
 {{- end -}}
 {{- $names = append $names .name -}}
-{{- if eq .role "PrimaryCandidate" }}{{ $candidates = append $candidates .name }}{{ end -}}
+{{- if eq (get $roles .name) "PrimaryCandidate" }}{{ $candidates = append $candidates .name }}{{ end -}}
 {{- end -}}
 {{- if lt (len $candidates) 2 -}}
 {{- fail "sites: at least two must be PrimaryCandidate, or there is no site to fail over to" -}}
@@ -218,16 +220,13 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- define "mysql-group.sidecar" -}}
 {{- $root := .root -}}
 {{- $isEncrypted := ($root.Values.encryption).keySecret -}}
-{{- $readsLogs := or $isEncrypted (include "mysql-group.rewinds" $root) (eq (($root.Values.spec).durability | toString) "SemiSync") -}}
 - name: sidecar
   image: {{ include "mysql-group.image" (dict "image" $root.Values.sidecar.image "tag" $root.Chart.AppVersion) | quote }}
   imagePullPolicy: {{ $root.Values.sidecar.image.pullPolicy | quote }}
   command: [/usr/bin/bloodraven-sidecar]
   args:
     - "--config=/etc/bloodraven/config/{{ .site.name }}.toml"
-    {{- if $readsLogs }}
     - --set=sidecar.binlog-index=/var/lib/mysql/binlog.index
-    {{- end }}
     {{- if $isEncrypted }}
     - --set=sidecar.keyring-file=/run/keyring/keyring
     - --set=sidecar.key-secret-dir=/etc/mysql-keys
@@ -258,9 +257,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
       drop: [ALL]
   volumeMounts:
     - {name: data, mountPath: /var/lib/bloodraven, subPath: sidecar}
-    {{- if $readsLogs }}
     - {name: data, mountPath: /var/lib/mysql, subPath: mysql, readOnly: true}
-    {{- end }}
     {{- if $isEncrypted }}
     - {name: run, mountPath: /run/keyring, subPath: keyring, readOnly: true}
     - {name: bloodraven-keys, mountPath: /etc/mysql-keys, readOnly: true}
@@ -281,9 +278,4 @@ spec:
 {{- with omit (. | default dict) "annotations" }}
   {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- end -}}
-
-{{/* Not empty if a crashed primary may be rewound. */}}
-{{- define "mysql-group.rewinds" -}}
-{{- if eq (((.Values.spec).replication).rejoin | toString) "Automatic" }}true{{ end -}}
 {{- end -}}

@@ -28,17 +28,18 @@
 {{- end -}}
 {{- end -}}
 {{- /* `choose` makes a DisasterRecovery site a candidate. Older values would fence it again, or stop its promotion. */ -}}
+{{- $roles := include "mysql-group.roles" . | fromJson -}}
 {{- $primary := dig "status" "activeSite" "" $found -}}
 {{- range $live := dig "spec" "sites" (list) $found -}}
 {{- range $.Values.sites -}}
-{{- if and (eq .name $live.name) (eq $live.role "PrimaryCandidate") (ne .role $live.role) (or (not $primary) (eq .name $primary)) -}}
+{{- if and (eq .name $live.name) (eq $live.role "PrimaryCandidate") (ne (get $roles .name) $live.role) (or (not $primary) (eq .name $primary)) -}}
 {{- fail (printf "sites: %q %s, so it cannot become %s, and nothing was changed; give it the role PrimaryCandidate in your values, or first fail over to another site" .name (ternary "is the primary" "may be about to become the primary" (eq .name $primary)) .role) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- $sites := list -}}
 {{- range .Values.sites -}}
-{{- $site := dict "name" .name "role" .role "host" (printf "%s-%s.%s.svc" $fullname .name $.Release.Namespace) "adminPort" 33062 -}}
+{{- $site := dict "name" .name "role" (get $roles .name) "host" (printf "%s-%s.%s.svc" $fullname .name $.Release.Namespace) "adminPort" 33062 -}}
 {{- with .lbIP }}{{ $_ := set $site "lbIP" . }}{{ end -}}
 {{- with .taintNodeSelector }}{{ $_ := set $site "taintNodeSelector" . }}{{ end -}}
 {{- if $.Values.cache.enabled -}}
@@ -68,4 +69,4 @@ metadata:
   name: {{ $group | quote }}
   labels: {{- include "mysql-group.labels" . | nindent 4 }}
   annotations: {{- toYaml $record | nindent 4 }}
-spec: {{- toYaml (mergeOverwrite (deepCopy .Values.spec) $spec) | nindent 2 }}
+spec: {{- toYaml (mergeOverwrite (deepCopy .Values.spec) (include "mysql-group.keptSpec" . | fromJson) $spec) | nindent 2 }}

@@ -147,8 +147,8 @@ spec:
         - name: mysql
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
-          command: [/bin/sh, /etc/mysql-start/start.sh, /bin/sh, /etc/mysql-start/settings.sh, {{ if include "mysql-group.rewinds" $ }}/bin/sh, /etc/mysql-start/rewind.sh, {{ end }}
-            {{- if $keySecret }}/etc/mysql-start/bloodraven-sidecar, keyring, exec, /var/lib/mysql, /run/keyring, {{ end }}mysqld]
+          command: [/bin/sh, /etc/mysql-start/start.sh, /bin/sh, /etc/mysql-start/settings.sh, /bin/sh, /etc/mysql-start/rewind.sh,
+            {{ if $keySecret }}/etc/mysql-start/bloodraven-sidecar, keyring, exec, /var/lib/mysql, /run/keyring, {{ end }}mysqld]
           args:
             - --defaults-file=/etc/mysql-start/my.cnf
             {{- range include "mysql-group.sizes" (dict "resources" $resources "storage" $.Values.mysql.storage "settings" (list $.Values.mysql.settings $site.settings)) | fromYamlArray }}

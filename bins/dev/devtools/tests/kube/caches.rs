@@ -80,10 +80,7 @@ async fn an_upgrade_restarts_no_cache() {
     let notes = server.install("orders", CHART, &[ENABLED]).unwrap();
     // Release a1a64ec has no scheduling defaults, and adding them would restart these caches.
     assert_eq!(scheduling(), "");
-    let commands = notes.lines().filter_map(|line| line.trim().strip_prefix("kubectl "));
-    for patch in commands.filter(|command| command.contains(" patch ")) {
-        server.kubectl(&patch.split(' ').map(|word| word.trim_matches('\'')).collect::<Vec<_>>());
-    }
+    server.follow_notes(&notes);
     let notes = server.install("orders", CHART, &[ENABLED]).unwrap();
     assert!(!notes.contains(" patch "), "{notes}");
     assert!(scheduling().contains("topology.kubernetes.io/zone"));

@@ -8,7 +8,7 @@ const ENCRYPTED: &str = "encryption.keySecret=mine";
 /// The keyring is built after a rewind has changed the server's UUID, in memory, and mysqld's container does not get the Secret.
 #[test]
 fn the_keyring_is_built_last_and_in_memory() {
-    let objects = render_objects("mysql-group", &[ENCRYPTED, "spec.replication.rejoin=Automatic"]);
+    let objects = render_objects("mysql-group", &[ENCRYPTED]);
     let pod = &objects.iter().find(|object| object["kind"] == "StatefulSet").unwrap()["spec"]["template"]["spec"];
     let command: Vec<String> = serde_json::from_value(pod["containers"][0]["command"].clone()).unwrap();
     let end = "rewind.sh /etc/mysql-start/bloodraven-sidecar keyring exec /var/lib/mysql /run/keyring mysqld";

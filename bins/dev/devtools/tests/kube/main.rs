@@ -4,6 +4,7 @@
 
 mod backup;
 mod caches;
+mod durability;
 mod encryption;
 mod manual;
 mod objects;

@@ -210,6 +210,14 @@ impl ApiServer {
         }
     }
 
+    /// Runs the `kubectl patch` commands in Helm's notes.
+    pub(crate) fn follow_notes(&self, notes: &str) {
+        let commands = notes.lines().filter_map(|line| line.trim().strip_prefix("kubectl "));
+        for patch in commands.filter(|command| command.contains(" patch ")) {
+            self.kubectl(&patch.split(' ').map(|word| word.trim_matches('\'')).collect::<Vec<_>>());
+        }
+    }
+
     fn data(&self, secret: &str) -> String {
         self.kubectl(&["--namespace=shop", "get", "secret", secret, "--output=jsonpath={.data}"])
     }

@@ -293,18 +293,17 @@ fn extras_reach_the_servers() {
     }
 }
 
-/// The chart has the example's `preStop` script, which the full-stack tests run, and under `SemiSync` its sidecar reads the binary logs.
+/// The chart has the example's `preStop` script, which the full-stack tests run.
 #[test]
-fn a_shutdown_is_fenced_or_reported() {
+fn a_shutdown_is_fenced() {
     let example: Value = serde_saphyr::from_str(include_str!("../../../../../k8s/examples/sidecar.yaml")).unwrap();
     let script = |pod: &Value| {
         pod.pointer("/spec/containers/0/lifecycle/preStop/exec/command/2")
             .unwrap()
             .clone()
     };
-    for (durability, reads_logs) in [("spec.durability=SemiSync", true), ("spec.durability=Async", false)] {
-        let pod = &render_pods("mysql-group", &[durability])[0];
-        assert_eq!(script(pod), script(&example["spec"]["template"]));
-        assert_eq!(pod.to_string().contains("sidecar.binlog-index"), reads_logs);
-    }
+    assert_eq!(
+        script(&render_pods("mysql-group", &[])[0]),
+        script(&example["spec"]["template"])
+    );
 }

@@ -62,7 +62,7 @@ const INVALID_VALUES: [(&str, &str, &str); 21] = [
         "sites[0].name=replicas,sites[0].role=PrimaryCandidate,sites[1].name=a,sites[1].role=PrimaryCandidate",
         "Service",
     ),
-    ("mysql-group", "firstPrimary=ord", "iad, pdx"),
+    ("mysql-group", "firstPrimary=fra", "iad, pdx, ord"),
     ("mysql-group", "spec.sites=x", "`sites`"),
     ("mysql-group", "mysql.storage.size=much", "storage"),
     (
