@@ -52,6 +52,10 @@ x-mysql: &mysql
     MYSQL_ALLOW_EMPTY_PASSWORD: "yes"
     MYSQL_ROOT_HOST: localhost
     MYSQL_INITDB_SKIP_TZINFO: "yes"
+    # Keeps a shutdown from confirming commits that no replica has received.
+    LD_PRELOAD: /run/bloodraven/libbloodraven_shutdown.so
+    BLOODRAVEN_SHUTDOWN_PASSWORD_FILE: /run/bloodraven/mysql-password
+  depends_on: { setup: { condition: service_completed_successfully } }
   # Check over TCP: while the image initializes its data, the server listens only on the Unix socket.
   healthcheck: { test: [CMD, mysqladmin, --host=127.0.0.1, --user=nobody, ping], interval: 20s, timeout: 10s }
 
@@ -155,6 +159,7 @@ services:
       - sidecar-iad:/out/sidecar-iad
       - sidecar-pdx:/out/sidecar-pdx
       - sidecar-ord:/out/sidecar-ord
+      - servers:/out/servers
       - caches:/out/caches
       - proxy:/out/proxy
       - backup:/out/backup
@@ -243,6 +248,7 @@ services:
       - ./mysql.cnf:/etc/mysql/conf.d/bloodraven.cnf:ro
       - mysql-iad:/var/lib/mysql
       - socket-iad:/var/run/mysqld
+      - servers:/run/bloodraven:ro
   sidecar-iad:
     <<: *sidecar
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: iad }
@@ -274,6 +280,7 @@ services:
       - ./mysql.cnf:/etc/mysql/conf.d/bloodraven.cnf:ro
       - mysql-pdx:/var/lib/mysql
       - socket-pdx:/var/run/mysqld
+      - servers:/run/bloodraven:ro
   sidecar-pdx:
     <<: *sidecar
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: pdx }
@@ -305,6 +312,7 @@ services:
       - ./mysql.cnf:/etc/mysql/conf.d/bloodraven.cnf:ro
       - mysql-ord:/var/lib/mysql
       - socket-ord:/var/run/mysqld
+      - servers:/run/bloodraven:ro
   sidecar-ord:
     <<: *sidecar
     environment: { <<: *beside, BLOODRAVEN_SIDECAR__SITE: ord }
@@ -534,6 +542,7 @@ volumes:
   control-plane: {}
   nats-keys: {}
   controllers: {}
+  servers: {}
   caches: {}
   proxy: {}
   backup: {}

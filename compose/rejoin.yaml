@@ -1,7 +1,6 @@
-# Lets a crashed primary be rewound; see k8s/docs/rejoin.md.
+# Lets a crashed primary be rewound instead of recloned; see k8s/docs/rejoin.md.
 #
 #     docker compose --file compose.yaml --file rejoin.yaml up --detach
-#     kubectl patch mysqlfailovergroup orders --type merge --patch '{"spec":{"replication":{"rejoin":"Automatic"}}}'
 x-mysql: &mysql
   entrypoint: [/bin/sh, /etc/rewind.sh, docker-entrypoint.sh, mysqld]
   volumes: ["../bins/sidecar/rewind.sh:/etc/rewind.sh:ro"]

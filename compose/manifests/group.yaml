@@ -8,9 +8,7 @@ spec:
   sites:
     - { name: iad, role: PrimaryCandidate, host: iad, dragonfly: { port: 6379 } }
     - { name: pdx, role: PrimaryCandidate, host: pdx, dragonfly: { port: 6379 } }
-    - { name: ord, role: DisasterRecovery, host: ord, dragonfly: { port: 6379 } }
-  # A write is acknowledged only after another site has received it, so an emergency failover loses no data.
-  durability: SemiSync
+    - { name: ord, role: PrimaryCandidate, host: ord, dragonfly: { port: 6379 } }
   # Allows failing over and back without waiting.
   failoverCooldown: 0s
   # The cache fails over together with MySQL.

@@ -106,6 +106,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for site in &arguments.sites {
         setup.write_sidecar(site)?;
     }
+    setup.write_servers()?;
     setup.write_caches()?;
     setup.write_proxy()?;
     setup.write_backup()?;
@@ -189,6 +190,13 @@ impl Setup<'_> {
         dir.write("mysql-password", &self.state.credentials.fence.password)?;
         // The sidecar persists its promises in this directory.
         dir.create_dir_for_mysql("state")
+    }
+
+    /// Writes the library that mysqld preloads, and the password with which the library finds the replicas.
+    fn write_servers(&self) -> anyhow::Result<()> {
+        let dir = self.volume("servers")?;
+        bloodraven_shutdown_library::install(&dir.0).context("writing the shutdown library")?;
+        dir.write("mysql-password", &self.state.credentials.fence.password)
     }
 
     /// Writes the Valkey and Dragonfly configuration, and the Secret from which the controllers read the password.

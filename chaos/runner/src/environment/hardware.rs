@@ -72,9 +72,15 @@ impl Hardware {
     pub fn compose_file(&self) -> Value {
         let services: Map<String, Value> = services_with_clock()
             .map(|service| {
+                // This replaces the variable of the Compose file.
+                let others = if service.starts_with("mysql-") {
+                    " /run/bloodraven/libbloodraven_shutdown.so"
+                } else {
+                    ""
+                };
                 let own = json!({
                     "environment": {
-                        "LD_PRELOAD": LIBRARY,
+                        "LD_PRELOAD": format!("{LIBRARY}{others}"),
                         "FAKETIME_TIMESTAMP_FILE": format!("{CLOCKS}/{service}"),
                         // Read the clock file once a second. Reading it on every call would cost more than reading the
                         // clock.

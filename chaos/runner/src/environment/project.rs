@@ -44,6 +44,8 @@ pub struct ProjectOptions {
     pub hardware: bool,
     /// Whether to disable Docker health checks. Nothing acts on them, and they account for a tenth of a group's load.
     pub without_health_checks: bool,
+    /// Whether `ord` stays a candidate. Otherwise it is `DisasterRecovery`, so that a scenario knows which site is promoted.
+    pub three_candidates: bool,
 }
 
 /// A project.
@@ -102,8 +104,16 @@ impl Project {
             .without_health_checks
             .then(|| without_health_checks(&workspace.path(COMPOSE_FILE)))
             .transpose()?;
+        let roles = (!extras.three_candidates)
+            .then(|| with_two_candidates(workspace, &dir))
+            .transpose()?;
         let mut overrides = Vec::new();
-        for content in hardware.iter().map(Hardware::compose_file).chain(unchecked) {
+        for content in hardware
+            .iter()
+            .map(Hardware::compose_file)
+            .chain(unchecked)
+            .chain(roles)
+        {
             // JSON is YAML.
             let file = dir.join(format!("override-{}.json", overrides.len()));
             std::fs::write(&file, content.to_string()).with_context(|| format!("writing {}", file.display()))?;
@@ -333,6 +343,19 @@ fn without_health_checks(file: &Path) -> anyhow::Result<Value> {
         .map(|(name, _)| (name, json!({ "healthcheck": { "interval": "240h" } })))
         .collect();
     Ok(json!({ "services": services }))
+}
+
+/// Returns the Compose override that makes `ord` a `DisasterRecovery` site.
+fn with_two_candidates(workspace: &Workspace, dir: &Path) -> anyhow::Result<Value> {
+    let (original, copy) = (workspace.path("compose/manifests/group.yaml"), dir.join("group.yaml"));
+    let text = std::fs::read_to_string(&original).with_context(|| format!("reading {}", original.display()))?;
+    let (before, after) = text
+        .split_once("ord, role: PrimaryCandidate")
+        .context("the compose file's group has no candidate ord")?;
+    std::fs::write(&copy, format!("{before}ord, role: DisasterRecovery{after}"))
+        .with_context(|| format!("writing {}", copy.display()))?;
+    let volume = format!("{}:/manifests/group.yaml:ro", copy.display());
+    Ok(json!({ "services": { "prepare": { "volumes": [volume] } } }))
 }
 
 /// Assigns a free port to each variable. Docker would choose a new port at every container restart.

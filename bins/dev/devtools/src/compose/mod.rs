@@ -37,7 +37,11 @@ fn up(workspace: &Workspace) -> anyhow::Result<()> {
 /// Runs the test in a separate compose project, which is removed afterwards even on failure.
 fn test(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<()> {
     let _heartbeat = Heartbeat::begin("testing the compose file");
-    let outcome = with_project(workspace, &ProjectOptions::default(), steps::run_steps)?;
+    let options = ProjectOptions {
+        three_candidates: true,
+        ..ProjectOptions::default()
+    };
+    let outcome = with_project(workspace, &options, steps::run_steps)?;
     println!("{outcome}");
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&outcome).context("writing the outcome")?;

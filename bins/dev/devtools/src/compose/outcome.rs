@@ -70,8 +70,8 @@ impl Outcome {
         Self { up_s, acts, ledger }
     }
 
-    /// Fails if two sites accepted writes concurrently or an acknowledged write was lost. The compose file's group uses
-    /// `SemiSync`, so emergency failovers must not lose writes either.
+    /// Fails if two sites accepted writes concurrently or an acknowledged write was lost. With the default durability,
+    /// emergency failovers must not lose writes either.
     pub(super) fn verify(&self) -> anyhow::Result<()> {
         if self.ledger.reasons.is_empty() {
             return Ok(());

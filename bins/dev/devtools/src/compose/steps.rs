@@ -3,13 +3,21 @@
 
 use std::time::Instant;
 
-use anyhow::bail;
-use bloodraven_chaos::environment::{ComposeGroup, Project, docker};
+use anyhow::{Context, bail, ensure};
+use bloodraven_chaos::environment::{ComposeGroup, Project, SITES, docker};
+use bloodraven_types::{Group, RunId};
 use jiff::Timestamp;
 
 use super::outcome::{Outcome, Step};
 use super::proxy::ProxiedSession;
 use super::{backup, site};
+
+/// A way to lose the primary.
+enum Fault {
+    Kill,
+    Partition,
+    Disconnect,
+}
 
 /// Runs all steps and verifies the writes with the ledger.
 pub(super) async fn run_steps(project: &Project) -> anyhow::Result<Outcome> {
@@ -32,17 +40,31 @@ pub(super) async fn run_steps(project: &Project) -> anyhow::Result<Outcome> {
         "client-pdx",
     ])?;
     let mut proxied = ProxiedSession::open(&group, "iad").await?;
-    let mut check_proxy = async |step: Step| proxied.check_moved_to(&step.to).await.map(|()| step);
-    let acts = vec![
-        check_proxy(run_planned_failover(&group, "iad", "pdx").await?).await?,
-        check_proxy(run_kill(&group, "pdx", "iad").await?).await?,
-        check_proxy(run_partition(&group, "iad", "pdx").await?).await?,
-        check_proxy(run_disconnect(&group, "pdx", "iad").await?).await?,
-    ];
+    // Any candidate may win an emergency failover. Each fault hits a site that has clients of its own.
+    let mut acts = vec![run_planned_failover(&group, "iad", "pdx").await?];
+    proxied.check_moved_to("pdx").await?;
+    for (fault, site) in [
+        (Fault::Kill, "pdx"),
+        (Fault::Partition, "iad"),
+        (Fault::Disconnect, "pdx"),
+    ] {
+        let primary = acts.last().map_or(site, |act| &act.to);
+        if primary != site {
+            acts.push(run_planned_failover(&group, primary, site).await?);
+        }
+        let act = match fault {
+            Fault::Kill => run_kill(&group, site).await?,
+            Fault::Partition => run_partition(&group, site).await?,
+            Fault::Disconnect => run_disconnect(&group, site).await?,
+        };
+        proxied.check_moved_to(&act.to).await?;
+        acts.push(act);
+    }
+    check_shutdown_library(&group)?;
     check_health(project)?;
     project.compose(["--profile", "one-site", "stop", "client", "client-iad", "client-pdx"])?;
-    group.wait_for_catch_up("iad", &["pdx", "ord"]).await?;
-    // The replay crosses all four failovers.
+    group.wait_for_all_replicas(&SITES).await?;
+    // The replay crosses all failovers.
     backup::verify(&group).await?;
     Ok(Outcome::new(up_s, acts, group.verify_writes()?))
 }
@@ -67,6 +89,32 @@ fn check_health(project: &Project) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that every server has the file that the shutdown library creates at startup.
+fn check_shutdown_library(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
+    for site in SITES {
+        let marker = group.socket(site)?.with_extension("sock.protected");
+        ensure!(marker.exists(), "{site} has not loaded the shutdown library");
+    }
+    Ok(())
+}
+
+/// Waits until an emergency failover later than `before` has promoted a site, and returns that site.
+async fn wait_for_successor(group: &ComposeGroup<'_>, before: Option<RunId>) -> anyhow::Result<String> {
+    let target = |group: &Group| {
+        let run = group.status.emergency.as_deref()?;
+        run.target_site
+            .as_ref()
+            .filter(|_| Some(run.run_id) != before && run.result.is_some())
+            .map(ToString::to_string)
+    };
+    let ended = group
+        .wait_until("an emergency failover", |group| target(group).is_some())
+        .await?;
+    let site = target(&ended).context("the emergency failover has no target")?;
+    group.wait_for_promotion(before, &site).await?;
+    Ok(site)
+}
+
 /// The current time on the wall clock that the containers share.
 #[expect(clippy::disallowed_methods, reason = "this code never runs in the simulator")]
 fn now() -> Timestamp {
@@ -86,12 +134,12 @@ async fn run_planned_failover(group: &ComposeGroup<'_>, from: &str, to: &str) ->
 }
 
 /// Kills the primary's mysqld, and restarts it after the failover.
-async fn run_kill(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Step> {
+async fn run_kill(group: &ComposeGroup<'_>, from: &str) -> anyhow::Result<Step> {
     let before = group.latest_emergency_id().await?;
     let server = group.project.container(&format!("mysql-{from}"))?;
     let begun = now();
     docker(["kill", "--signal", "KILL", &server])?;
-    group.wait_for_promotion(before, to).await?;
+    let to = &wait_for_successor(group, before).await?;
     let act = finish_step("mysqld of the primary killed", from, to, begun);
     docker(["start", &server])?;
     group.wait_for_rejoin(from).await?;
@@ -99,11 +147,11 @@ async fn run_kill(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Res
 }
 
 /// Partitions the primary's site from all but its own clients. Packets are dropped, not rejected.
-async fn run_partition(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Step> {
+async fn run_partition(group: &ComposeGroup<'_>, from: &str) -> anyhow::Result<Step> {
     let before = group.latest_emergency_id().await?;
     let begun = now();
     let cut = site::partition(group.project, from)?;
-    group.wait_for_promotion(before, to).await?;
+    let to = &wait_for_successor(group, before).await?;
     let act = finish_step("the primary's site cut off", from, to, begun);
     cut.heal()?;
     group.wait_for_rejoin(from).await?;
@@ -112,11 +160,11 @@ async fn run_partition(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow
 
 /// Disconnects the primary's site from the inter-site network. Its name stops resolving immediately, and its own
 /// clients keep writing.
-async fn run_disconnect(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Step> {
+async fn run_disconnect(group: &ComposeGroup<'_>, from: &str) -> anyhow::Result<Step> {
     let before = group.latest_emergency_id().await?;
     let begun = now();
     let left = site::disconnect(group.project, from)?;
-    group.wait_for_promotion(before, to).await?;
+    let to = &wait_for_successor(group, before).await?;
     let act = finish_step("the primary's site disconnected", from, to, begun);
     left.connect()?;
     group.wait_for_rejoin(from).await?;
