@@ -60,6 +60,8 @@ pub enum NodeScenario {
     Shutdown,
     /// The primary's node loses power, with a client behind the proxy.
     PowerLoss,
+    /// On the defaults, the primary's node is partitioned for 3 s together with a client, and then loses power.
+    PartitionThenPowerLoss,
     /// Nodes freeze for 2 s and are starved of CPU.
     Transient,
     /// The primary's node is partitioned together with a client, with and without the write lease.

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::client::{Client, capture_stdout};
 
@@ -25,10 +25,7 @@ impl Group<'_> {
     /// Evicts the primary's pod as `kubectl drain` does, and checks that the disruption budget protects the other
     /// sites meanwhile.
     pub(super) fn evict_primary(self) -> anyhow::Result<()> {
-        let primary = self.primary()?;
-        let sites = self.field("{.spec.sites[*].name}")?;
-        let other = sites.split_whitespace().find(|site| *site != primary);
-        let other = other.context("the group has only one site")?;
+        let (primary, other) = (self.primary()?, self.replica()?);
         let budget = [
             "get",
             "poddisruptionbudget",
@@ -40,7 +37,7 @@ impl Group<'_> {
             .wait_until(what, READY_TIMEOUT, &budget, |allowed| allowed == "1")?;
         self.expect_one_planned_failover(|| {
             self.evict(&primary)?;
-            match self.evict(other) {
+            match self.evict(&other) {
                 Err(error) if error.to_string().contains("TooManyRequests") => {}
                 Err(error) => return Err(error),
                 Ok(()) => bail!("the disruption budget let {other} be evicted together with {primary}"),
@@ -63,13 +60,50 @@ impl Group<'_> {
 
     /// Kills the primary's mysqld, and waits for the emergency failover.
     pub(super) fn kill_primary(self) -> anyhow::Result<()> {
-        let pod = pod(&self.primary()?);
-        let kill = "kill -9 $(cat /run/mysqld/mysqld.pid)";
-        // The sidecar's image has no shell.
+        let primary = self.primary()?;
+        self.lose_primary(|| self.run_script(&primary, "kill -9 $(cat /run/mysqld/mysqld.pid)"))
+    }
+
+    /// Sends `SIGTERM` to the primary's mysqld, without the `preStop` hook. Checks that the shutdown library disconnects the clients
+    /// but not the replicas, and that the server stops cleanly.
+    pub(super) fn terminate_primary(self) -> anyhow::Result<()> {
+        let primary = self.primary()?;
+        let maps = self.run_script(&primary, "cat /proc/$(cat /run/mysqld/mysqld.pid)/maps")?;
+        ensure!(
+            maps.contains("libbloodraven_shutdown.so"),
+            "mysqld has not loaded the shutdown library"
+        );
+        self.run_script(&primary, "cat /run/mysqld/mysqld.sock.protected")?;
+        let replicas = self.field("{.spec.sites[*].name}")?.split_whitespace().count() - 1;
+        // A reclone restarts the server again, so the end of this run is read before the server rejoins.
+        let (name, mut end) = (pod(&primary), None);
+        let status = |field: &str| format!("-o=jsonpath={{.status.containerStatuses[?(@.name=='mysql')].{field}}}");
+        let restarts = ["get", "pod", &name, &status("restartCount")];
+        let before = self.0.kubectl(&restarts)?;
         self.lose_primary(|| {
+            let sent = self.run_script(&primary, "kill -TERM $(cat /run/mysqld/mysqld.pid)");
             self.0
-                .kubectl(&["exec", &pod, "--container=mysql", "--", "/bin/sh", "-c", kill])
-        })
+                .wait_until("mysqld to restart", READY_TIMEOUT, &restarts, |count| count != before)?;
+            end = Some((
+                self.0
+                    .kubectl(&["get", "pod", &name, &status("lastState.terminated.exitCode")])?,
+                self.0.kubectl(&["logs", &name, "--container=mysql", "--previous"])?,
+            ));
+            sent
+        })?;
+        let (exit_code, log) = end.context("reading the log of the stopped server")?;
+        let spared = format!("before the shutdown, and kept {replicas} of replicas");
+        ensure!(
+            exit_code == "0" && log.contains(&spared) && log.contains("Shutdown complete"),
+            "expected a clean shutdown with {spared:?}, but mysqld exited with {exit_code}:\n{log}"
+        );
+        Ok(())
+    }
+
+    /// Runs a script in a site's MySQL container. The sidecar's image has no shell.
+    fn run_script(self, site: &str, script: &str) -> anyhow::Result<String> {
+        self.0
+            .kubectl(&["exec", &pod(site), "--container=mysql", "--", "/bin/sh", "-c", script])
     }
 
     /// Waits for the emergency failover that `kill` causes, and for the former primary.
@@ -94,8 +128,9 @@ impl Group<'_> {
             ["divergentGtid", "replicating"].map(|name| format!("{{.status.sites[?(@.name=='{site}')].{name}}}"));
         let is_back = |found: &str| found == "true" || found.contains(':');
         let found = self.wait_for(&fields.concat(), is_back)?;
+        let policy = "{.spec.durability}/{.spec.replication.rejoin}";
         if let Some((server, _)) = found.split_once(':')
-            && self.field("{.spec.durability} {.spec.replication.rejoin}")? != "SemiSync Automatic"
+            && !["/", "/Automatic", "SemiSync/Automatic"].contains(&self.field(policy)?.as_str())
         {
             capture_stdout(&mut self.0.plugin(&["reclone", GROUP, site, "--gtid-prefix", server]))?;
         }
@@ -222,6 +257,32 @@ impl Group<'_> {
     /// Returns the primary, as soon as there is one.
     pub(super) fn primary(self) -> anyhow::Result<String> {
         self.wait_for("{.status.activeSite}", |site| !site.is_empty())
+    }
+
+    /// Returns the last site that is not the primary.
+    pub(super) fn replica(self) -> anyhow::Result<String> {
+        let (primary, sites) = (self.primary()?, self.field("{.spec.sites[*].name}")?);
+        let replica = sites.split_whitespace().rfind(|site| *site != primary);
+        replica.map(str::to_owned).context("the group has only one site")
+    }
+
+    /// Waits until the primary's commits are verified to wait for a replica.
+    pub(super) fn wait_until_protected(self) -> anyhow::Result<()> {
+        let servers = "{.status.semiSync.inForce.serverUUID} {.status.sites[?(@.state=='writable')].serverUUID}";
+        self.wait_for(servers, |found| {
+            found
+                .split_once(' ')
+                .is_some_and(|(in_force, primary)| !primary.is_empty() && in_force == primary)
+        })
+        .map(drop)
+    }
+
+    /// Applies a JSON merge patch.
+    pub(super) fn patch(self, patch: &Value) -> anyhow::Result<()> {
+        let patch = patch.to_string();
+        self.0
+            .kubectl(&["patch", "mysqlfailovergroup", GROUP, "--type=merge", "--patch", &patch])
+            .map(drop)
     }
 
     /// Waits until a JSONPath expression on the group satisfies `condition`.

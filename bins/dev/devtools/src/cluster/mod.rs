@@ -71,7 +71,7 @@ pub(crate) fn bench_node_loss(workspace: &Workspace, options: &NodeLoss) -> anyh
         } else {
             &options.cluster
         };
-        with_charts_on_three_nodes(workspace, &release.checkout, cluster, &[], |bed| {
+        with_charts_on_three_nodes(workspace, &release.checkout, cluster, &nodes::bench::VALUES, |bed| {
             nodes::bench::run(bed, options)
         })
     })

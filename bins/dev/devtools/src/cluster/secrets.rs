@@ -20,7 +20,7 @@ const PASSWORDS: &str = r#"-o=go-template={{range .items}}{{range $key, $value :
 /// Rotates the controllers' password as the manual describes, and restarts a replica while the Secret is outdated.
 pub(super) fn rotate_password(client: &Client) -> anyhow::Result<()> {
     let group = Group(client);
-    let (primary, replica) = (pod(&group.primary()?), pod("ord"));
+    let (primary, replica) = (pod(&group.primary()?), pod(&group.replica()?));
     let password = random_hex(16)?;
     let alter = |clause: &str| {
         let sql = format!("ALTER USER 'bloodraven'@'%' {clause}");

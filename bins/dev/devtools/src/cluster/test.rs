@@ -10,13 +10,15 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bloodraven_tasks::cli::ClusterTest;
 use bloodraven_tasks::heartbeat::Heartbeat;
+use serde_json::json;
 
 use super::client::{Client, capture_stdout};
 use super::images::Images;
 use super::maintenance::{GROUP, Group};
+use super::manual::Manual;
 use super::secrets;
 use super::writer::Writer;
 
@@ -32,8 +34,8 @@ const WITH_ROLLOUT: [&str; 3] = [
     "verify.schedule=@yearly",
     "mysql.resources.limits.memory=1536Mi",
 ];
-const SEMI_SYNC: &str = "spec.durability=SemiSync";
-const AUTOMATIC_REJOIN: &str = "spec.replication.rejoin=Automatic";
+/// Makes commits wait while no replica is connected, so that a killed primary has a tail to rewind.
+const WITH_FLOOR: [&str; 2] = ["spec.durability=SemiSync", "spec.replication.rejoin=Automatic"];
 /// The kubelet waits longer after each crash before it restarts a container.
 const OUTAGE_SAMPLES: usize = 3;
 /// How long to wait for deleted objects to disappear.
@@ -185,7 +187,7 @@ impl<'a> Steps<'a> {
             "the scheduled comparison finds equal sites",
             run_cron_job(self.client, "verify"),
         )?;
-        self.report("the group uses SemiSync", self.enable_semi_sync())?;
+        group.wait_until_protected()?;
         self.measure(writer, "a killed primary was replaced", || group.kill_primary())?;
         self.finish(writer)
     }
@@ -229,6 +231,12 @@ impl<'a> Steps<'a> {
         self.measure(&writer, "a rollout that was killed at each step completed", || {
             group.roll_out()
         })?;
+        let roles = group.field("{.spec.sites[*].role}")?;
+        ensure!(
+            roles.ends_with("DisasterRecovery"),
+            "the upgrade changed the roles to {roles}"
+        );
+        self.leave_async(&Manual::open(self.client)?, &writer)?;
         if bucket.is_some() {
             self.measure(&writer, "the earlier backup and all later logs were verified", || {
                 group.wait_until_archived()?;
@@ -288,17 +296,16 @@ impl<'a> Steps<'a> {
         self.back_up_and_restore(&Writer::start(self.client, GROUP)?)
     }
 
-    /// Measures a healthy group with the recommended settings.
+    /// Measures a healthy group with the default durability.
     fn measure_outages(&self) -> anyhow::Result<()> {
         self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
-        let values = [SEMI_SYNC, AUTOMATIC_REJOIN, NO_COOLDOWN];
         self.report(
             "the group is Ready",
-            self.install_group(self.images.mysql.as_ref(), &values),
+            self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN]),
         )?;
         let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
         let settle = || {
-            group.wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
+            group.wait_until_protected()?;
             let sites = group.field("{.spec.sites[*].name}")?.split_whitespace().count();
             group.wait_for("{.status.sites[*].replicating}", |found| {
                 found.matches("true").count() + 1 == sites
@@ -320,11 +327,16 @@ impl<'a> Steps<'a> {
     /// Tests that a group restores its own redundancy.
     fn test_rejoin(&self) -> anyhow::Result<()> {
         self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
-        self.report("the group is Ready", self.install_sites(&["ord"]))?;
+        self.report(
+            "the group is Ready",
+            self.install_group(self.images.mysql.as_ref(), &WITH_FLOOR),
+        )?;
         let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
-        group.wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
+        group.wait_until_protected()?;
         self.measure(&writer, "a killed primary was rewound", || group.rewind_primary())?;
+        group.patch(&json!({ "spec": { "durability": null, "replication": { "rejoin": null } } }))?;
         self.test_membership(&writer)?;
+        self.test_two_sites(&writer)?;
         self.report("doctor finds no problem", group.inspect_as_root())?;
         self.finish(&writer)
     }
@@ -334,41 +346,53 @@ impl<'a> Steps<'a> {
         let group = Group(self.client);
         group.purge_binary_logs()?;
         self.measure(writer, "a replica's new volume was cloned", || {
-            group.replace_volume("ord")
+            group.replace_volume(&group.replica()?)
         })?;
         self.measure(writer, "the primary's new volume was cloned", || {
             group.replace_volume(&group.primary()?)
         })?;
+        let retired = group.replica()?;
         self.measure(writer, "a fourth site was cloned", || {
-            self.install_sites(&["ord", "fra"])?;
+            self.install_sites(&["iad", "pdx", "ord", "fra"])?;
             group.wait_until_cloned("fra")
         })?;
         self.measure(writer, "a site could be removed only after it was retired", || {
-            match self.install_sites(&["fra"]) {
-                Err(error) if error.to_string().contains("nothing was changed") => {}
-                other => bail!("the chart did not refuse to remove a site that is in service: {other:?}"),
-            }
-            capture_stdout(&mut self.client.plugin(&["retire", GROUP, "ord"]))?;
-            self.install_sites(&["fra"])?;
-            group
-                .wait_for("{.status.sites[*].name}", |sites| sites == "iad pdx fra")
-                .map(drop)
+            self.remove_site(&retired)
         })
     }
 
-    /// Installs or upgrades the group with the quick start's values, the two candidates and these disaster recovery sites.
-    fn install_sites(&self, others: &[&str]) -> anyhow::Result<String> {
-        let candidates = ["iad", "pdx"].iter().map(|name| (name, "PrimaryCandidate"));
-        let sites = candidates
-            .chain(others.iter().map(|name| (name, "DisasterRecovery")))
-            .enumerate();
+    /// Shrinks a group of three sites to two, and loses its primary in both ways.
+    fn test_two_sites(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
+        let group = Group(self.client);
+        self.measure(writer, "two sites are left", || self.remove_site(&group.replica()?))?;
+        self.measure(writer, "the primary of two sites was evicted", || group.evict_primary())?;
+        group.wait_until_protected()?;
+        self.measure(writer, "the primary of two sites was killed", || group.kill_primary())?;
+        group.wait_until_protected()
+    }
+
+    fn remove_site(&self, site: &str) -> anyhow::Result<()> {
+        let group = Group(self.client);
+        let sites = group.field("{.spec.sites[*].name}")?;
+        let others: Vec<&str> = sites.split_whitespace().filter(|other| *other != site).collect();
+        match self.install_sites(&others) {
+            Err(error) if error.to_string().contains("nothing was changed") => {}
+            other => bail!("the chart did not refuse to remove a site that is in service: {other:?}"),
+        }
+        capture_stdout(&mut self.client.plugin(&["retire", GROUP, site]))?;
+        self.install_sites(&others)?;
+        group
+            .wait_for("{.status.sites[*].name}", |sites| sites == others.join(" "))
+            .map(drop)
+    }
+
+    /// Upgrades the group with these sites, and otherwise the defaults.
+    fn install_sites(&self, names: &[&str]) -> anyhow::Result<String> {
+        let sites = names.iter().enumerate();
         let sites: Vec<_> = sites
-            .map(|(index, (name, role))| format!("sites[{index}].name={name},sites[{index}].role={role}"))
+            .map(|(index, name)| format!("sites[{index}].name={name}"))
             .collect();
-        self.install_group(
-            self.images.mysql.as_ref(),
-            &[SEMI_SYNC, AUTOMATIC_REJOIN, &sites.join(",")],
-        )
+        self.install_group(self.images.mysql.as_ref(), &[&sites.join(",")])
     }
 
     fn finish(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
@@ -379,13 +403,6 @@ impl<'a> Steps<'a> {
         self.report("no log has a secret", secrets::check_logs(self.client))?;
         self.report("a user who deletes the group is warned", self.check_delete_warning())?;
         self.report("everything is uninstalled", self.uninstall())
-    }
-
-    /// An emergency failover loses no acknowledged write only under `SemiSync`.
-    fn enable_semi_sync(&self) -> anyhow::Result<String> {
-        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN, WITH_PROXY, SEMI_SYNC])?;
-        Group(self.client).wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
-        Ok(String::new())
     }
 
     /// Checks that deleting the group returns a warning. API servers before 1.30 lack the required admission policy

@@ -13,6 +13,12 @@ use serde_json::json;
 use super::clients::{Clients, Experience};
 use super::testbed::Testbed;
 
+/// A group that the baseline's chart can install too.
+pub(crate) const VALUES: [&str; 2] = [
+    "sites[0].role=PrimaryCandidate,sites[1].role=PrimaryCandidate,sites[2].role=DisasterRecovery",
+    "spec.durability=SemiSync,spec.replication.rejoin=Automatic",
+];
+
 /// The results of all cases.
 #[derive(Serialize)]
 pub(crate) struct Results {
@@ -67,12 +73,13 @@ pub(crate) fn run(bed: &Testbed<'_>, options: &NodeLoss) -> anyhow::Result<Resul
     let cases = NodeLossCase::value_variants().iter().filter(is_wanted);
     let cases = cases.map(|case| measure_case(bed, Setup::of(*case), options.runs));
     let cases = cases.collect::<anyhow::Result<_>>()?;
-    bed.patch(&json!({ "spec": { "pollInterval": null } }))?;
+    bed.group.patch(&json!({ "spec": { "pollInterval": null } }))?;
     Ok(Results { cases })
 }
 
 fn measure_case(bed: &Testbed<'_>, setup: Setup, runs: u16) -> anyhow::Result<Case> {
-    bed.patch(&json!({ "spec": { "pollInterval": setup.poll_interval } }))?;
+    bed.group
+        .patch(&json!({ "spec": { "pollInterval": setup.poll_interval } }))?;
     let runs = (0..runs)
         .map(|_| measure(bed, setup))
         .collect::<anyhow::Result<Vec<_>>>()?;
@@ -97,13 +104,13 @@ fn measure(bed: &Testbed<'_>, setup: Setup) -> anyhow::Result<Experience> {
         poll_interval,
         leaders_on_node,
     } = setup;
-    bed.configure(durability, "0s")?;
+    bed.configure(Some(durability), "0s")?;
     bed.gather_leaders(bed.primary()?.1)?;
     if !leaders_on_node {
         bed.switch_primary()?;
     }
     if durability == Durability::Async {
-        bed.configure(durability, "1h")?;
+        bed.configure(Some(durability), "1h")?;
     }
     let (site, node) = bed.primary()?;
     let clients = Clients::start(bed)?;

@@ -8,7 +8,11 @@ use super::testbed::Testbed;
 use crate::cluster::local::PAUSE_IMAGE;
 
 /// The group that `chaos/README.md` asks for.
-pub(crate) const VALUES: [&str; 2] = ["cache.enabled=true", "spec.failoverCooldown=0s"];
+pub(crate) const VALUES: [&str; 3] = [
+    "cache.enabled=true",
+    "spec.failoverCooldown=0s",
+    "sites[2].role=DisasterRecovery",
+];
 /// The partitions that the workflow runs for pull requests, and the faults that Chaos Mesh injects in other ways.
 const DEFAULT_SCENARIOS: [&str; 7] = [
     "split-brain",

@@ -12,13 +12,16 @@ use super::clients::Clients;
 use super::testbed::{CONTROLLERS, Testbed};
 use crate::cluster::maintenance::{GROUP, pod};
 
-const SCENARIOS: [NodeScenario; 5] = [
+const SCENARIOS: [NodeScenario; 6] = [
     NodeScenario::Shutdown,
     NodeScenario::PowerLoss,
+    NodeScenario::PartitionThenPowerLoss,
     NodeScenario::Transient,
     NodeScenario::SplitBrain,
     NodeScenario::Reinstall,
 ];
+/// Too short for a failover, and long enough for an asynchronous primary to acknowledge writes that no replica has.
+const PARTITION_TIME: Duration = Duration::from_secs(3);
 const FREEZE_TIME: Duration = Duration::from_secs(2);
 const STARVATION_TIME: Duration = Duration::from_secs(10);
 /// The share of one core that a starved machine gets, in percent.
@@ -35,10 +38,11 @@ pub(crate) fn run(bed: &Testbed<'_>, options: &NodeFaults) -> anyhow::Result<()>
         &options.only
     } {
         // A cooldown would hide false alarms.
-        bed.configure(Durability::SemiSync, "0s")?;
+        bed.configure(None, "0s")?;
         let found = match scenario {
             NodeScenario::Shutdown => delete_lookalike(bed).and_then(|()| shut_down(bed)),
             NodeScenario::PowerLoss => lose_power(bed),
+            NodeScenario::PartitionThenPowerLoss => lose_power_in_partition(bed),
             NodeScenario::Transient => disturb(bed, Duration::from_secs(u64::from(options.transient_minutes) * 60)),
             NodeScenario::SplitBrain => split_brain(bed),
             NodeScenario::Reinstall => reinstall(bed),
@@ -113,6 +117,29 @@ fn lose_power(bed: &Testbed<'_>) -> anyhow::Result<String> {
     ))
 }
 
+/// Runs on the defaults, with clients that still reach the partitioned primary. No command helps the group afterwards.
+fn lose_power_in_partition(bed: &Testbed<'_>) -> anyhow::Result<String> {
+    bed.group.patch(&json!({ "spec": { "failoverCooldown": null } }))?;
+    let ((site, node), mut clients) = (bed.primary()?, Clients::start(bed)?);
+    clients.add_writers_on(node)?;
+    bed.cluster.partition(node)?;
+    std::thread::sleep(PARTITION_TIME);
+    bed.cluster.power_off(node)?;
+    clients.wait_for_writes()?;
+    bed.wait_until_replaced(&site)?;
+    let found = check_lossless(clients)?;
+    let booted = Instant::now();
+    bed.cluster.boot(node)?;
+    bed.wait_until_settled()?;
+    let conditions =
+        "{.status.conditions[?(@.type=='Degraded')].status} {.status.conditions[?(@.type=='FailoverReady')].status}";
+    bed.group.wait_for(conditions, |found| found == "False True")?;
+    Ok(format!(
+        "{found}; the group was whole {:.0?} after the boot",
+        booted.elapsed()
+    ))
+}
+
 /// Freezes and starves each machine in turn, the primary's most often.
 fn disturb(bed: &Testbed<'_>, period: Duration) -> anyhow::Result<String> {
     let (before, clients, started) = (bed.group.field(RUNS)?, Clients::start(bed)?, Instant::now());
@@ -141,16 +168,17 @@ fn disturb(bed: &Testbed<'_>, period: Duration) -> anyhow::Result<String> {
 fn split_brain(bed: &Testbed<'_>) -> anyhow::Result<String> {
     let set_lease = |is_enabled: bool| {
         let annotations = json!({ EMERGENCY_WITHOUT_LEASE: (!is_enabled).then_some("true") });
-        bed.patch(
+        bed.group.patch(
             &json!({ "metadata": { "annotations": annotations }, "spec": { "writeLease": { "enabled": is_enabled } } }),
         )
     };
     let mut lines = vec![String::new()];
     for (durability, has_lease) in [
-        (Durability::SemiSync, true),
-        (Durability::Async, true),
-        (Durability::Async, false),
+        (None, true),
+        (Some(Durability::Async), true),
+        (Some(Durability::Async), false),
     ] {
+        let name = durability.map_or_else(|| "the default".to_owned(), |durability| durability.to_string());
         set_lease(has_lease)?;
         bed.configure(durability, "0s")?;
         let ((site, node), mut clients) = (bed.primary()?, Clients::start(bed)?);
@@ -161,11 +189,11 @@ fn split_brain(bed: &Testbed<'_>) -> anyhow::Result<String> {
         let writes = clients.finish()?.writes;
         bed.cluster.reconnect(node)?;
         ensure!(
-            writes.overlaps.is_empty() == has_lease && (durability == Durability::Async || writes.is_clean()),
-            "unexpected result under {durability}, with a write lease: {has_lease}\n{writes}"
+            writes.overlaps.is_empty() == has_lease && (durability.is_some() || writes.is_clean()),
+            "unexpected result under {name}, with a write lease: {has_lease}\n{writes}"
         );
         lines.push(format!(
-            "{durability}, write lease: {has_lease}: two writers for {:.0} ms; of {} acknowledged writes, {} gone and {} stolen",
+            "{name}, write lease: {has_lease}: two writers for {:.0} ms; of {} acknowledged writes, {} gone and {} stolen",
             writes.overlap_ms, writes.acknowledged, writes.gone, writes.stolen
         ));
         bed.rejoin(&site)?;

@@ -1,12 +1,13 @@
 //! Both charts on three nodes, with each site and each NATS server on a node of its own.
 //!
-//! Every controller has one pod on each candidate's node, so that its leader can be placed with the primary or apart from it.
+//! Every controller has one pod on each of the first two nodes, and the proxies are on the third. Each experiment starts with the
+//! primary on one of the first two, so that a controller's leader can be placed with the primary or apart from it.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bloodraven_types::enums::Durability;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cluster::client::{Client, capture_stdout};
 use crate::cluster::images::Images;
@@ -14,11 +15,11 @@ use crate::cluster::local::{Cluster, Machine};
 use crate::cluster::maintenance::{GROUP, Group};
 
 pub(super) const CONTROLLERS: &str = "bloodraven";
-/// Each site's name, role and node.
+/// Each site's name, its node, and what else runs there.
 const SITES: [[&str; 3]; 3] = [
-    ["iad", "PrimaryCandidate", "node-1"],
-    ["pdx", "PrimaryCandidate", "node-2"],
-    ["ord", "DisasterRecovery", "node-3"],
+    ["iad", "node-1", "controllers"],
+    ["pdx", "node-2", "controllers"],
+    ["ord", "node-3", "proxies"],
 ];
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -52,25 +53,20 @@ impl<'a> Testbed<'a> {
             return Ok(bed);
         }
         let mut values = images.group_values(images.older_mysql.as_ref());
-        for (index, [name, role, node]) in SITES.iter().enumerate() {
+        for (index, [name, node, runs]) in SITES.iter().enumerate() {
             client.kubectl(&[
                 "label",
                 "--overwrite",
                 "node",
                 node,
                 &format!("site={name}"),
-                &format!("role={role}"),
+                &format!("runs={runs}"),
                 "nats=yes",
             ])?;
-            let fields = [("name", name), ("role", role), ("nodeSelector.site", name)];
+            let fields = [("name", name), ("nodeSelector.site", name)];
             values.extend(fields.map(|(key, value)| format!("sites[{index}].{key}={value}")));
         }
-        let more = [
-            "spec.durability=SemiSync",
-            "spec.replication.rejoin=Automatic",
-            "proxy.enabled=true",
-            "proxy.nodeSelector.site=ord",
-        ];
+        let more = ["proxy.enabled=true", "proxy.nodeSelector.runs=proxies"];
         values.extend(more.iter().chain(own_values).map(|value| (*value).to_owned()));
         bed.install_controllers()?;
         client.install(GROUP, "mysql-group", &values)?;
@@ -85,7 +81,7 @@ impl<'a> Testbed<'a> {
         values.extend(
             [
                 "antiAffinity=required",
-                "nodeSelector.role=PrimaryCandidate",
+                "nodeSelector.runs=controllers",
                 "nats.nodeSelector.nats=yes",
             ]
             .map(str::to_owned),
@@ -93,32 +89,32 @@ impl<'a> Testbed<'a> {
         self.client.install(CONTROLLERS, "bloodraven", &values)
     }
 
-    pub(super) fn configure(&self, durability: Durability, cooldown: &str) -> anyhow::Result<()> {
-        self.patch(&json!({ "spec": { "durability": durability, "failoverCooldown": cooldown } }))?;
-        self.wait_until_settled()
-    }
-
-    pub(super) fn patch(&self, patch: &Value) -> anyhow::Result<()> {
-        let patch = patch.to_string();
-        self.client
-            .kubectl(&["patch", "mysqlfailovergroup", GROUP, "--type=merge", "--patch", &patch])
-            .map(drop)
+    /// Sets the durability, where `None` is the default, and moves the primary off the proxies' node.
+    pub(super) fn configure(&self, durability: Option<Durability>, cooldown: &str) -> anyhow::Result<()> {
+        self.group
+            .patch(&json!({ "spec": { "durability": durability, "failoverCooldown": cooldown } }))?;
+        self.wait_until_settled()?;
+        if self.group.primary()? == "ord" {
+            self.switch_primary()?;
+        }
+        Ok(())
     }
 
     /// The primary's site and node.
     pub(super) fn primary(&self) -> anyhow::Result<(String, &'a Machine)> {
         let primary = self.group.primary()?;
-        let [.., node] = SITES
+        let [_, node, _] = SITES
             .iter()
             .find(|[site, ..]| *site == primary)
             .context("the primary is not a known site")?;
         Ok((primary, self.cluster.node(node)?))
     }
 
-    /// Runs a planned failover to the other candidate.
+    /// Runs a planned failover to another of the controllers' nodes.
     pub(super) fn switch_primary(&self) -> anyhow::Result<()> {
         let source = self.group.primary()?;
-        capture_stdout(&mut self.client.plugin(&["promote", GROUP, "--wait"]))?;
+        let target = if source == "iad" { "pdx" } else { "iad" };
+        capture_stdout(&mut self.client.plugin(&["promote", GROUP, target, "--wait"]))?;
         self.wait_until_replaced(&source)?;
         self.wait_until_settled()
     }
@@ -166,14 +162,11 @@ impl<'a> Testbed<'a> {
         let replicas =
             "{.status.sites[?(@.replicating==true)].sourceConvergenceState}{.status.sites[*].sidecarProblem}";
         self.group.wait_for(replicas, |found| found == "Converged Converged")?;
-        let durability = "{.spec.durability} {.status.semiSync.inForce.serverUUID} {.status.sites[?(@.state=='writable')].serverUUID}";
-        self.group.wait_for(durability, |found| {
-            match found.split_whitespace().collect::<Vec<_>>()[..] {
-                ["SemiSync", in_force, primary] => in_force == primary,
-                ["Async", _] => true,
-                _ => false,
-            }
-        })?;
+        if self.group.field("{.spec.durability}")? == "Async" {
+            self.group.wait_for("{.status.semiSync.inForce}", str::is_empty)?;
+        } else {
+            self.group.wait_until_protected()?;
+        }
         let ready = [
             "get",
             "pods",

@@ -109,27 +109,21 @@ impl Steps<'_> {
 
 /// With `rejoin: Manual`, an empty site is not cloned.
 fn replay_into_new_volume(group: Group<'_>) -> anyhow::Result<()> {
-    let set_policy = |rejoin: &str| {
-        let patch = format!(
-            "--patch={}",
-            serde_json::json!({ "spec": { "replication": { "rejoin": rejoin } } })
-        );
-        group
-            .0
-            .kubectl(&["patch", "mysqlfailovergroup", GROUP, "--type=merge", &patch])
-    };
-    set_policy("Manual")?;
-    group.delete_volume("ord")?;
+    let set_policy =
+        |rejoin: Option<&str>| group.patch(&serde_json::json!({ "spec": { "replication": { "rejoin": rejoin } } }));
+    set_policy(Some("Manual"))?;
+    let replica = group.replica()?;
+    group.delete_volume(&replica)?;
     let wait = Wait::new("the replay", RESTART_TIMEOUT).every(Duration::from_secs(1));
     while !group
-        .query_as_root("ord", "SELECT COUNT(*) FROM app.orders")
+        .query_as_root(&replica, "SELECT COUNT(*) FROM app.orders")
         .is_ok_and(|count| count.trim() == "2")
     {
         wait.retry_blocking()
             .with_context(|| group.field("{.status.sites}").unwrap_or_default())?;
     }
     group.wait_until_ready()?;
-    set_policy("Automatic").map(drop)
+    set_policy(None)
 }
 
 fn rotate_with_crash(manual: &Manual<'_>, group: Group<'_>) -> anyhow::Result<()> {

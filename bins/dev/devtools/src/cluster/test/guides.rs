@@ -20,6 +20,7 @@ const VOLUMES: Section = Section("volumes.md", "Expand the volumes");
 const CRASH: Section = Section("rehearsal.md", "Crash the primary");
 const SHELL: Section = Section("sql.md", "Open a root shell");
 const SQL: Section = Section("sql.md", "Apply SQL from a Secret");
+const DEFAULT_DURABILITY: Section = Section("durability.md", "Switch from Async to the default");
 const TYPO: &str = "mysql.settings.max_conections=500";
 
 impl Steps<'_> {
@@ -37,6 +38,11 @@ impl Steps<'_> {
             writer.query("SET time_zone = 'UTC'"),
         )?;
         self.move_primary(manual, writer)?;
+        self.measure(
+            writer,
+            "SIGTERM stopped the primary cleanly, through the shutdown library",
+            || group.terminate_primary(),
+        )?;
         let bucket = self.enable_backups(manual, writer)?;
         self.measure(
             writer,
@@ -85,7 +91,10 @@ impl Steps<'_> {
         manual
             .with_group_values(&["sql.existingSecret=orders-sql"], || manual.run(INSTALL))
             .with_context(|| self.client.diagnostics())?;
-        Group(self.client).wait_until_ready()?;
+        let group = Group(self.client);
+        group.wait_until_ready()?;
+        group.wait_until_protected()?;
+        check_defaults(group)?;
         drop_reporter(manual).map(|()| String::new())
     }
 
@@ -99,13 +108,28 @@ impl Steps<'_> {
                 })
             })
         })?;
-        // Stopping a pod must lose no write even without semi-synchronous replication, and must ignore the cooldown.
-        manual.with_group_values(&["spec.durability=Async", "spec.failoverCooldown=5m"], || {
-            upgrade_group(manual)
-        })?;
-        group.wait_for("{.status.semiSync}", str::is_empty)?;
+        // Stopping a pod must ignore the cooldown, and must lose no write even without semi-synchronous replication.
+        let cooldown = "spec.failoverCooldown=5m";
+        manual.with_group_values(&[cooldown], || upgrade_group(manual))?;
         self.measure(writer, "the primary's pod was evicted", || group.evict_primary())?;
-        self.measure(writer, "the primary's pod was deleted", || group.delete_primary())
+        manual.with_group_values(&[cooldown, "spec.durability=Async"], || upgrade_group(manual))?;
+        group.wait_for("{.status.semiSync}", str::is_empty)?;
+        self.measure(writer, "the primary's pod was deleted under Async", || {
+            group.delete_primary()
+        })?;
+        upgrade_group(manual)?;
+        self.leave_async(manual, writer)
+    }
+
+    /// Checks that an upgrade whose values name no durability has kept `Async`, and switches to the default.
+    pub(super) fn leave_async(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<()> {
+        let group = Group(self.client);
+        let durability = group.field("{.spec.durability}")?;
+        ensure!(durability == "Async", "an upgrade changed Async to {durability:?}");
+        self.measure(writer, "the group went from Async to the default", || {
+            manual.run_block(DEFAULT_DURABILITY, 0, "")?;
+            group.wait_until_protected()
+        })
     }
 
     /// Returns `None` on a cluster without the S3 server.
@@ -131,16 +155,17 @@ impl Steps<'_> {
             writer,
             "a mistyped setting stopped the rollout at the first replica",
             || {
-                match manual.with_group_values(&[TYPO], || manual.run(SETTING)) {
-                    Err(error)
-                        if error
-                            .to_string()
-                            .contains(&format!("new settings in pod {}", pod("ord"))) => {}
-                    other => bail!("the rollout did not report the setting: {other:?}"),
-                }
+                let primary = group.primary()?;
+                let outcome = manual.with_group_values(&[TYPO], || manual.run(SETTING));
+                let error = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
+                let sites = group.field("{.spec.sites[*].name}")?;
+                let mut replicas = sites.split_whitespace().filter(|site| *site != primary).map(pod);
+                let Some(replica) = replicas.find(|pod| error.contains(&format!("new settings in pod {pod}"))) else {
+                    bail!("the rollout did not report the setting: {outcome:?}");
+                };
                 let log = self
                     .client
-                    .kubectl(&["logs", &pod("ord"), "--container=mysql", "--previous"])?;
+                    .kubectl(&["logs", &replica, "--container=mysql", "--previous"])?;
                 ensure!(
                     log.contains("max_conections"),
                     "the log does not name the setting: {log}"
@@ -148,7 +173,7 @@ impl Steps<'_> {
                 group.wait_until_ready()
             },
         )?;
-        group.wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
+        group.wait_until_protected()?;
         let primary = group.primary()?;
         self.measure(
             writer,
@@ -178,8 +203,7 @@ impl Steps<'_> {
         check_sizes(writer)?;
         let setting = writer.query("SELECT @@long_query_time = 2")?;
         ensure!(setting.trim() == "1", "the corrected settings are not in effect");
-        let spec = group.field("{.spec.durability} {.spec.replication.rejoin}")?;
-        ensure!(spec == "SemiSync Automatic", "the quick start's spec became {spec:?}");
+        check_defaults(group)?;
         self.client.kubectl(&["get", "deployment/mysql-orders-proxy"])?;
         if has_backups {
             let schedules = ["get", "cronjob", "request-backup-orders", "request-verification-orders"];
@@ -200,6 +224,16 @@ impl Steps<'_> {
         manual.run(SQL).with_context(|| self.client.diagnostics())?;
         drop_reporter(manual).map(|()| String::new())
     }
+}
+
+/// Checks that the group names no durability and no rejoin policy, and has three candidates.
+fn check_defaults(group: Group<'_>) -> anyhow::Result<()> {
+    let spec = group.field("{.spec.durability}{.spec.replication.rejoin}{.spec.sites[*].role}")?;
+    ensure!(
+        spec == ["PrimaryCandidate"; 3].join(" "),
+        "the quick start's group has {spec:?}"
+    );
+    Ok(())
 }
 
 /// Runs the manual's `helm upgrade`, without a rollout.
