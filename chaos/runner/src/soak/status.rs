@@ -92,6 +92,14 @@ impl Snapshot {
             .any(|job| job == "Donor")
     }
 
+    /// Whether a site is being cloned, or cannot replicate without that.
+    pub(super) fn needs_clone(&self) -> bool {
+        let phase = self.text("/status/reclone/phase");
+        let mut sites = self.list("/status/sites");
+        phase.is_some_and(|phase| !matches!(phase, "Succeeded" | "Failed"))
+            || sites.any(|site| site["divergentGtid"].is_string() || site["recoveryState"] == "NeedsReclone")
+    }
+
     pub(super) fn has_unacknowledged_tail(&self, name: &str) -> bool {
         self.list("/status/sites")
             .any(|site| site["name"] == name && site["divergentTail"] == json!(DivergentTail::NeverAcknowledged))

@@ -26,11 +26,14 @@ impl Episode<'_> {
         let mut next_advice = Instant::now();
         if self.rejoins() {
             next_advice += REJOIN_ALLOWANCE;
-            deadline += REJOIN_ALLOWANCE + RECLONE_ALLOWANCE;
         }
+        let rejoin_deadline = deadline + REJOIN_ALLOWANCE + RECLONE_ALLOWANCE;
         let mut done = Vec::new();
         while Instant::now() < deadline {
             let state = self.poll().await?;
+            if self.rejoins() && self.bed.group.latest().needs_clone() {
+                deadline = deadline.max(rejoin_deadline);
+            }
             if self.is_healthy()? {
                 self.observe(Duration::ZERO).await?;
                 if self.is_healthy()? {
