@@ -34,6 +34,8 @@ const SOURCE_LAG: &str = "bloodraven_source_lag_seconds";
 const SOURCE_INFO: &str = "bloodraven_source_info";
 const AUTOMATION_HELD: &str = "bloodraven_automation_held";
 const FAILOVER_READY: &str = "bloodraven_failover_ready";
+const WAIT_COUNT: &str = "bloodraven_semi_sync_wait_count";
+const UNLIMITED_LOSS: &str = "bloodraven_async_without_loss_limit";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
 const RECLONES: &str = "bloodraven_reclone_operations_total";
 const SPLIT_BRAIN_RESOLUTIONS: &str = "bloodraven_split_brain_auto_resolve_total";
@@ -120,6 +122,14 @@ pub(crate) fn describe_metrics() {
         FAILOVER_READY,
         "1 if another site would take over promptly if the primary died now, and 0 if not. NaN for a group that has no write lease by choice, or that this pod no longer manages."
     );
+    metrics::describe_gauge!(
+        WAIT_COUNT,
+        "The number of replicas that the primary's commits wait for; 0 while the primary is alone. NaN under Async, in a standby, and without a primary."
+    );
+    metrics::describe_gauge!(
+        UNLIMITED_LOSS,
+        "1 for a group with durability Async and no spec.replication.maxDataLossSeconds, whose failovers may lose any number of writes."
+    );
     metrics::describe_counter!(RECLONES, "Clone operations started to replace a site's data.");
     metrics::describe_counter!(
         SPLIT_BRAIN_RESOLUTIONS,
@@ -168,6 +178,12 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         Report::Held(held) => metrics::gauge!(AUTOMATION_HELD, &labels(group, &[])).set(f64::from(u8::from(held))),
         Report::FailoverReady(is_ready) => {
             metrics::gauge!(FAILOVER_READY, &labels(group, &[])).set(is_ready.map_or(f64::NAN, f64::from));
+        }
+        Report::WaitCount(count) => {
+            metrics::gauge!(WAIT_COUNT, &labels(group, &[])).set(count.map_or(f64::NAN, f64::from));
+        }
+        Report::UnlimitedLoss(is_unlimited) => {
+            metrics::gauge!(UNLIMITED_LOSS, &labels(group, &[])).set(f64::from(is_unlimited));
         }
         Report::BinaryLogs {
             site,

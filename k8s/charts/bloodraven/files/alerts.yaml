@@ -67,6 +67,25 @@ groups:
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.group }} would not fail over promptly if its primary died now'
           runbook_url: k8s/runbook.md#mysqlfailovernotready
+      - alert: MysqlPrimaryAlone
+        # The restart of the only replica, as in a rollout of two sites, takes less time.
+        expr: |-
+          max by (namespace, group) ((bloodraven_semi_sync_wait_count == 0) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The primary of {{ $labels.namespace }}/{{ $labels.group }} is alone: its writes have no second copy, and no site would replace it automatically'
+          runbook_url: k8s/runbook.md#mysqlprimaryalone
+      - alert: MysqlAsyncWithoutLossLimit
+        expr: |-
+          max by (namespace, group) ((bloodraven_async_without_loss_limit == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A failover of {{ $labels.namespace }}/{{ $labels.group }} may lose any number of writes; remove spec.durability: Async, or set spec.replication.maxDataLossSeconds'
+          runbook_url: k8s/runbook.md#mysqlasyncwithoutlosslimit
       - alert: MysqlSiteUnreachable
         expr: |-
           (bloodraven_site_state{state="unreachable"} == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)

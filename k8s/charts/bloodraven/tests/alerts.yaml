@@ -401,6 +401,41 @@ tests:
               summary: A sidecar or controller certificate of shop/orders expires in 13 days
               runbook_url: k8s/runbook.md#bloodravencertificateends
 
+  - name: A primary that stays alone alerts, and so does Async without a limit. A replica's restart and a former leader do not.
+    interval: 1m
+    input_series:
+      - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
+        values: 1x20
+      - series: bloodraven_leader{job="b", instance="2", binary="topology-manager"}
+        values: 0x20
+      - series: bloodraven_semi_sync_wait_count{job="b", instance="1", namespace="shop", group="orders"}
+        values: 1 0x19
+      - series: bloodraven_semi_sync_wait_count{job="b", instance="1", namespace="shop", group="restarted"}
+        values: 1 1 0 0 1x16
+      - series: bloodraven_semi_sync_wait_count{job="b", instance="2", namespace="shop", group="restarted"}
+        values: 0x20
+      - series: bloodraven_semi_sync_wait_count{job="b", instance="1", namespace="shop", group="legacy"}
+        values: NaN NaN NaN NaN NaN
+      - series: bloodraven_async_without_loss_limit{job="b", instance="1", namespace="shop", group="legacy"}
+        values: 1x20
+      - series: bloodraven_async_without_loss_limit{job="b", instance="1", namespace="shop", group="orders"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MysqlPrimaryAlone
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, group: orders}
+            exp_annotations:
+              summary: 'The primary of shop/orders is alone: its writes have no second copy, and no site would replace it automatically'
+              runbook_url: k8s/runbook.md#mysqlprimaryalone
+      - eval_time: 16m
+        alertname: MysqlAsyncWithoutLossLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, group: legacy}
+            exp_annotations:
+              summary: 'A failover of shop/legacy may lose any number of writes; remove spec.durability: Async, or set spec.replication.maxDataLossSeconds'
+              runbook_url: k8s/runbook.md#mysqlasyncwithoutlosslimit
+
   - name: A standby alerts if it stops following or falls behind, and any other group does not.
     interval: 1m
     input_series:

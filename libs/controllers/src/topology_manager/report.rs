@@ -52,6 +52,11 @@ pub enum Report<'a> {
     InFlight(&'static str, bool),
     /// Whether another site would take over if the primary died now. `None` if that is unknown or not wanted.
     FailoverReady(Option<bool>),
+    /// The primary's wait count that the status records: 0 if it is alone. `None` for an asynchronous group, a standby and a
+    /// group without a primary.
+    WaitCount(Option<u32>),
+    /// Whether the group is asynchronous, and does not say how much loss it accepts.
+    UnlimitedLoss(bool),
     /// The state of a site's binary logs.
     BinaryLogs {
         /// The site.
@@ -86,6 +91,8 @@ impl Drop for GaugeReset {
         tell(Report::Standby(false, None));
         tell(Report::Archiving(None));
         tell(Report::FailoverReady(None));
+        tell(Report::WaitCount(None));
+        tell(Report::UnlimitedLoss(false));
         tell(Report::InFlight("planned", false));
         tell(Report::InFlight("emergency", false));
         tell(Report::WriteOutage(Duration::ZERO));

@@ -42,6 +42,8 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
         "bloodraven_state_transitions_total",
         &["namespace", "group", "site", "from", "to"],
     ),
+    ("bloodraven_semi_sync_wait_count", &["namespace", "group"]),
+    ("bloodraven_async_without_loss_limit", &["namespace", "group"]),
     ("bloodraven_standby", &["namespace", "group"]),
     ("bloodraven_source_followed", &["namespace", "group"]),
     ("bloodraven_source_lag_seconds", &["namespace", "group"]),
