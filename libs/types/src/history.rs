@@ -63,6 +63,13 @@ pub struct RunSummary {
     /// and absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_transaction_count: Option<u64>,
+    /// Whether the former primary responded with its data, and an emergency failover's target gets all of it. That proves
+    /// that no write is lost, even if commits did not wait for a replica.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub source_intact: bool,
+    /// A bound for a loss that is unknown: only the writes of this many seconds before the promotion can be missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss_window_seconds: Option<u64>,
     /// The minimum number of transactions that an emergency failover dropped, and that no client had seen commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unacknowledged_transaction_count: Option<u64>,
@@ -88,6 +95,8 @@ impl RunSummary {
             detection_milliseconds: None,
             blocked_commits: None,
             lost_transaction_count: None,
+            source_intact: false,
+            loss_window_seconds: None,
             unacknowledged_transaction_count: None,
             undelayed_sites: Vec::new(),
         }

@@ -41,6 +41,8 @@ struct Target {
     left_behind: GtidSet,
     /// The delayed replicas that must apply their backlog.
     undelayed: Vec<SiteName>,
+    /// Whether the former primary has responded, and has nothing beyond `goal`.
+    is_source_intact: bool,
 }
 
 pub(super) fn survey_command(run: &EmergencyFailover) -> Option<Command> {
@@ -193,6 +195,7 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
             next.wait_count = selection.wait_count;
             let target = Target {
                 undelayed: undelayed_sites(surveyed, &site, from.as_ref(), &goal),
+                is_source_intact: known::covers_intact_primary(group, surveyed, &goal),
                 site,
                 server_uuid,
                 goal,
@@ -273,7 +276,10 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
         };
         write_next_revision(group, run)
     };
-    let step = target.undelayed.iter().fold(step, report_undelayed_site);
+    let mut step = target.undelayed.iter().fold(step, report_undelayed_site);
+    if let Some(summary) = run_history::emergency_summary(&mut step) {
+        summary.source_intact = target.is_source_intact;
+    }
     Verdict::Write(match lost {
         Some(message) => add_event(step, EventReason::DataLossDetected, message),
         None => step,

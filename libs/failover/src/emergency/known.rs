@@ -181,6 +181,14 @@ fn intact_primary<'a>(survey: &'a Survey<'a>) -> Option<&'a Assessment<'a>> {
     was_last.then_some(primary)
 }
 
+/// Whether `goal` has every transaction that the last primary ever committed, according to that server itself.
+pub(super) fn covers_intact_primary(group: &Group, surveyed: &Surveyed, goal: &GtidSet) -> bool {
+    let survey = Survey::new(group, surveyed, true);
+    intact_primary(&survey).is_some_and(|primary| {
+        goal.contains(&primary.executed) && !fitness::has_problem(&primary.problems, fitness::code::NOT_CRASH_SAFE)
+    })
+}
+
 /// The transactions that only an administrator may give up: those from before the last promotion, and under `SemiSync`
 /// all that may have been acknowledged.
 pub(super) fn required_transactions(survey: &Survey<'_>) -> GtidSet {

@@ -3,7 +3,7 @@
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidatePromoted, EmergencyFailover};
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::known;
@@ -47,6 +47,16 @@ pub(super) fn describe_unlogged_changes(group: &Group, history: &History<'_>) ->
         "\"{primary}\" kept changes out of its binary log ({}), so it may have the only copy of some rows",
         problem.code
     ))
+}
+
+/// The time from the former primary's last probe until `promoted_at`. A target that lacks nothing of that probe can only lack
+/// later writes. A server that was probed after it had stopped may have lost earlier ones in a crash.
+pub(super) fn loss_window_seconds(group: &Group, run: &EmergencyFailover, promoted_at: Timestamp) -> Option<u64> {
+    let source = fitness::status_of(group, run.source_site.as_ref()?)?;
+    let was_compared = run.source_gtid_set.is_some() && run.gtid_set.is_some();
+    let is_last_probe = source.server_uuid == run.source_server_uuid && source.state != SiteState::ReadOnly;
+    let last_seen = source.last_seen.filter(|_| was_compared && is_last_probe)?;
+    Some(promoted_at.since(last_seen).as_secs() + 1)
 }
 
 /// Records the part of the history that the promoted site is known to lack. Returns the text for an Event, unless the

@@ -128,7 +128,8 @@ fn summarize_emergency(summary: &mut RunSummary, run: &EmergencyFailover) {
     summary.write_outage = run.write_outage;
     // The promotion counts the transactions left behind, except for errant ones.
     let is_promoted = run.result.as_ref().map(|result| result.outcome) == Some(EmergencyOutcome::Promoted);
-    let is_lossless = run.ackers_heard.is_some() && (run.left_behind.is_none() || is_promoted);
+    let is_lossless = run.ackers_heard.is_some() && (run.left_behind.is_none() || is_promoted)
+        || summary.source_intact && is_promoted;
     let known_loss = run.lost_transaction_count.filter(|count| *count > 0);
     let known_loss = known_loss.filter(|_| summary.unacknowledged_transaction_count.is_none());
     // The summary also counts the transactions that were found after the run had ended.

@@ -63,7 +63,7 @@ pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
         unattributed_fence: fence_with_lift_time(group, now),
         ..group.status.clone()
     };
-    late_loss::add_late_loss(&mut status);
+    late_loss::add_late_loss(group, &mut status);
     blocked_commits::record(&mut status.history, group, precise);
     (status != group.status).then_some(status)
 }

@@ -1,10 +1,12 @@
 //! The recorded lineage, and the standing of sites that the small worlds do not model.
 
 use bloodraven_failover::emergency::{Choice, choose_target, missing_lease_wait};
+use bloodraven_failover::fitness::code;
 use bloodraven_failover::lineage::{Defect, History, SiteData, Standing};
 use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::emergency::{Surveyed, SurveyedSite};
 use bloodraven_types::enums::{DivergentTail, EmergencyPhase, EmergencyWaitReason};
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{Group, HolderIdentity, SiteState};
@@ -143,6 +145,27 @@ fn a_returning_primary_corrects_the_loss() {
         let status = updated_summary(&group, at(9)).unwrap();
         assert_eq!(status.emergency, group.status.emergency);
         assert_eq!(status.history[0].lost_transaction_count, expected);
+    }
+}
+
+/// A shutdown that is found after the tail turns its unacknowledged transactions into lost ones, also after a later failover.
+#[test]
+fn a_shutdown_corrects_a_proven_loss() {
+    for has_record in [true, false] {
+        let mut group = EmergencyFixture::at_phase(EmergencyPhase::Ended).group;
+        group.status.lineage.push(entry(IAD, ""));
+        group.status.emergency.take_if(|_| !has_record);
+        let summary = &mut group.status.history[0];
+        (summary.lost_transaction_count, summary.unacknowledged_transaction_count) = (Some(0), Some(7));
+        let former = groups::status_of(&mut group, IAD);
+        former.divergent_gtid = Some(gtids(IAD, "101-107"));
+        former.divergent_tail = Some(DivergentTail::AcknowledgedPossible);
+        former.problems = vec![SiteProblem::new(code::UNFENCED_SHUTDOWN, &[], "shut down")];
+        let summary = updated_summary(&group, at(9)).unwrap().history.remove(0);
+        assert_eq!(
+            (summary.lost_transaction_count, summary.unacknowledged_transaction_count),
+            (Some(7), None)
+        );
     }
 }
 

@@ -145,6 +145,13 @@ fn a_recovery_is_reported_once() {
         );
     }
     assert_eq!(event_for(Some(&diverged("a:1-3")), &diverged("a:1-3")), None);
+    let doubted = SiteStatus {
+        divergent_tail: Some(DivergentTail::AcknowledgedPossible),
+        ..diverged("a:1-3")
+    };
+    let (_, correction) = event_for(Some(&diverged("a:1-3")), &doubted).unwrap();
+    assert!(correction.contains("acknowledged-possible"), "{correction}");
+    assert_eq!(event_for(Some(&doubted), &doubted), None);
     for before in [&in_progress, &diverged("a:1-3")] {
         assert_eq!(
             event_for(Some(before), &converged).unwrap().0,

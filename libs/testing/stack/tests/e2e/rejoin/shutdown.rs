@@ -233,8 +233,6 @@ async fn a_commit_that_a_shutdown_confirms_is_kept() -> TestResult {
         })
         .await?;
         assert_left_diverged(&stack, IAD).await?;
-        eprintln!("DUMP {}", serde_json::to_string(&stack.read_group().await?.status)?);
-        eprintln!("DUMP {}\n{}", plugin(&stack, &["status", "orders"]).await?.1, plugin(&stack, &["explain", "orders"]).await?.1);
         assert_loss_is_reported(&stack).await?;
         stack.down().await?;
     }
