@@ -48,6 +48,13 @@ pub(crate) struct NewestEvent {
     pub(crate) message: String,
 }
 
+/// Annotations and fields of the spec that must change in one write.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupPatch {
+    pub(crate) annotations: std::collections::BTreeMap<&'static str, String>,
+    pub(crate) spec: serde_json::Map<String, Value>,
+}
+
 impl Server {
     /// Creates a client from the kubeconfig.
     pub(crate) async fn connect(cluster: &Cluster) -> anyhow::Result<Self> {
@@ -138,6 +145,15 @@ impl Server {
         self.patch(group, &patch)
             .await
             .with_context(|| format!("changing the spec of {}", group.key))
+    }
+
+    /// Applies a merge patch to the annotations and the spec, unless the group has changed since it was read.
+    pub(crate) async fn merge(&self, group: &Group, changes: &GroupPatch) -> anyhow::Result<WriteOutcome> {
+        let metadata =
+            json!({ "uid": group.uid, "resourceVersion": group.resource_version, "annotations": changes.annotations });
+        self.patch(group, &json!({ "metadata": metadata, "spec": changes.spec }))
+            .await
+            .with_context(|| format!("changing {}", group.key))
     }
 
     /// Changes the spec and sets an annotation in one write, and returns the result. `None` if the group has changed since it

@@ -78,8 +78,8 @@ pub(crate) enum Verb {
     AckPlannedFailoverHold(AckHold),
     /// Choose the site to promote when an emergency failover is waiting because every choice risks data loss.
     ///
-    /// If every candidate is lost, it also promotes a DisasterRecovery site: it makes the site a candidate, sets the durability to
-    /// Async if too few sites could acknowledge commits, and waits until the site accepts writes.
+    /// If every candidate is lost, it also promotes a DisasterRecovery site: it makes the site a candidate, and waits until the site
+    /// accepts writes. If too few sites are left for the floor of spec.semiSync, it waives the floor until they are back.
     ///
     /// Without --accept-loss, only prints the data that would be lost. Exit codes: 0 chosen, 1 loss not accepted or no
     /// choice needed, 64 usage error, 69 API server unreachable or request refused.

@@ -4,15 +4,14 @@
 pub(crate) mod last_site;
 
 use anyhow::{Context as _, bail};
-use bloodraven_failover::durability;
 use bloodraven_failover::standby;
-use bloodraven_types::annotation::EMERGENCY_CHOICE;
+use bloodraven_types::annotation::{EMERGENCY_CHOICE, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
 
-use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, GroupPatch, Server, WriteOutcome};
 use crate::args::Choose;
 use crate::exit;
 
@@ -26,13 +25,21 @@ pub(crate) struct Choice {
     pub(crate) run_id: RunId,
     /// A description of the data that would be lost.
     pub(crate) loss: String,
-    /// Set if the choice alone may not let applications write again.
-    pub(crate) warning: Option<String>,
+    /// Describes the waiver of the floor, if the site could not commit without it.
+    pub(crate) waiver: Option<String>,
 }
 
 impl Choice {
-    pub(crate) fn annotation_value(&self, site: &SiteName) -> String {
-        choice_value(self.run_id, site)
+    /// The choice and the waiver are one write, so that the site never opens with a count that it cannot meet.
+    pub(crate) fn patch(&self, site: &SiteName) -> GroupPatch {
+        let mut patch = GroupPatch::default();
+        patch
+            .annotations
+            .insert(EMERGENCY_CHOICE, choice_value(self.run_id, site));
+        if self.waiver.is_some() {
+            patch.annotations.insert(WAIVE_MIN_WAIT_COUNT, "true".to_owned());
+        }
+        patch
     }
 }
 
@@ -65,17 +72,15 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
                 return Ok(exit::NOT_STARTED);
             }
         };
-        if let Some(warning) = &choice.warning {
-            eprintln!("warning: {warning}");
-        }
         if !options.accept_loss {
             eprintln!("promoting {site} loses {}", choice.loss);
+            choice.waiver.iter().for_each(|waiver| eprintln!("{waiver}"));
             eprintln!("to accept the loss, run: kubectl bloodraven choose {name} {site} --accept-loss");
             return Ok(exit::NOT_STARTED);
         }
-        let value = choice.annotation_value(&site);
-        if server.annotate(&group, EMERGENCY_CHOICE, Some(&value)).await? == WriteOutcome::Done {
+        if server.merge(&group, &choice.patch(&site)).await? == WriteOutcome::Done {
             println!("chose {site}; accepted loss: {}", choice.loss);
+            choice.waiver.iter().for_each(|waiver| println!("{waiver}"));
             println!("follow it with: kubectl bloodraven status {name}");
             return Ok(exit::SUCCESS);
         }
@@ -95,7 +100,9 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
         }
         None => bail!("{} has no site {site}", group.key),
     }
+    let lone = last_site::describe_lone_primary(group, site);
     let loss = match run.wait_reason {
+        Some(EmergencyWaitReason::AckersSilent) if lone.is_some() => describe_loss(run, site),
         Some(EmergencyWaitReason::AckersSilent) => {
             let known = describe_loss(run, site);
             let detail = run.wait_detail.as_deref().unwrap_or("some sites are unreachable");
@@ -126,21 +133,16 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
         ),
         None => bail!("the emergency failover is not waiting for an administrator"),
     };
-    let loss = if loss.is_empty() {
-        "no known transactions".to_owned()
-    } else {
-        loss
+    let loss = match (lone, loss.is_empty()) {
+        (Some(lone), true) => lone,
+        (Some(lone), false) => format!("{loss}; and {lone}"),
+        (None, true) => "no known transactions".to_owned(),
+        (None, false) => loss,
     };
-    let warning = last_site::lacks_ackers(group, site).then(|| {
-        format!(
-            "commits on {site} may hang, because the status shows too few sites to acknowledge them; repair a site, or {}",
-            durability::waiver_advice(group)
-        )
-    });
     Ok(Choice {
         run_id: run.run_id,
         loss,
-        warning,
+        waiver: last_site::describe_waiver(group, site),
     })
 }
 
@@ -237,16 +239,36 @@ mod tests {
         assert!(chosen.loss.contains("it lacks 812 transactions"), "{}", chosen.loss);
     }
 
-    /// A choice names the command that sets `Async` exactly if the new primary would lack acknowledgers.
+    /// A choice waives the floor exactly if the new primary could not meet it, and never changes the spec.
     #[test]
-    fn a_choice_warns_if_commits_would_wait() {
-        let warning = |group: &Group| validate_choice(group, &"pdx".into()).unwrap().warning;
+    fn a_choice_waives_a_floor_that_cannot_be_met() {
+        let is_waived = |group: &Group| {
+            let patch = validate_choice(group, &"pdx".into()).unwrap().patch(&"pdx".into());
+            assert!(patch.spec.is_empty());
+            patch.annotations.contains_key(WAIVE_MIN_WAIT_COUNT)
+        };
         let mut group = waiting_group("IncomparableCandidates");
-        assert_eq!(warning(&group), None);
+        assert!(!is_waived(&group));
         group.spec.durability = Some(Durability::SemiSync);
-        assert!(warning(&group).unwrap().contains(r#""durability":"Async""#));
+        assert!(is_waived(&group));
         group.status.sites[2].state = SiteState::ReadOnly;
-        assert_eq!(warning(&group), None);
+        assert!(!is_waived(&group));
+    }
+
+    /// Whatever the failover waits for, a choice that replaces a lone primary says that acknowledged writes may be lost.
+    #[test]
+    fn a_choice_names_the_writes_of_a_lone_primary() {
+        for reason in ["AckersSilent", "ConsentMissing", "IncomparableCandidates"] {
+            let mut group = waiting_group(reason);
+            group.status.emergency.as_mut().unwrap().candidates.clear();
+            group.status.semi_sync.as_mut().unwrap().in_force = None;
+            group.status.sites[0].state = SiteState::Unreachable;
+            group.status.sites[1].gtid_executed = Some("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9182700".to_owned());
+            let loss = validate_choice(&group, &"pdx".into()).unwrap().loss;
+            for words in ["every acknowledged write", "iad was alone", "31 transactions"] {
+                assert!(loss.contains(words), "{reason}: {loss}");
+            }
+        }
     }
 
     /// An invalid choice is refused with a reason.

@@ -62,6 +62,10 @@ impl Fixture {
                     },
                 ],
                 "lastFailover": { "time": "2026-04-19T09:10:44Z", "target": "iad" },
+                "semiSync": {
+                    "ackers": ["iad", "ord", "pdx"],
+                    "inForce": { "serverUUID": "3e11fa47-71ca-11e1-9e33-c80aa9429562", "waitCount": 1 },
+                },
             },
         }))
     }
@@ -96,6 +100,7 @@ impl Fixture {
     pub(crate) fn succeeded() -> Self {
         let mut fixture = Self::running("Succeeded");
         fixture.0["status"]["activeSite"] = json!("pdx");
+        fixture.0["status"]["semiSync"]["inForce"]["serverUUID"] = json!("7a1d0c22-71ca-11e1-9e33-c80aa9429562");
         fixture.0["status"]["lastFailover"] = json!({ "time": "2026-04-20T14:32:09Z", "target": "pdx" });
         fixture.run(json!({
             "revision": 10,

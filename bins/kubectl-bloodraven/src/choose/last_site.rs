@@ -1,7 +1,7 @@
 //! Promotes a DisasterRecovery site after the loss of every candidate.
 //!
 //! ```text
-//! spec: candidate, and Async if it would have no acknowledger ─► emergency failover ─► confirmation and choice ─► writer
+//! candidate role, and a waiver of the floor if needed ─► emergency failover ─► confirmation and choice ─► writer
 //! ```
 //!
 //! Each step is derived from the group, so the command can be repeated after an interruption.
@@ -10,15 +10,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bloodraven_failover::emergency::{are_peers_confirmed_stopped, chosen_site};
+use bloodraven_failover::view::primary;
 use bloodraven_failover::{durability, fitness, restore};
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, EMERGENCY_WITHOUT_LEASE};
-use bloodraven_types::enums::{Durability, EmergencyWaitReason};
+use bloodraven_types::annotation::{
+    EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, EMERGENCY_WITHOUT_LEASE, WAIVE_MIN_WAIT_COUNT,
+};
+use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, SiteState};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::api::Server;
+use crate::api::{GroupPatch, Server, WriteOutcome};
 use crate::args::Choose;
 use crate::exit;
 use crate::render::staleness::writable_sites;
@@ -30,8 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The promotion of a site that the lost candidates do not know as one of them.
 #[derive(Debug)]
 pub(crate) struct Takeover {
-    /// The patch of the spec, unless it has been applied.
-    pub(crate) spec: Option<Value>,
+    /// The change of the site's role and the waiver, as far as they are still needed.
+    pub(crate) patch: Option<GroupPatch>,
     /// What the patch changes.
     pub(crate) effect: String,
     pub(crate) loss: String,
@@ -133,17 +136,19 @@ pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
         group.spec.write_lease.enabled || group.annotation(EMERGENCY_WITHOUT_LEASE) == Some("true"),
         "spec.writeLease.enabled is false, so no emergency failover starts; promote a site manually"
     );
-    let (mut spec, mut effects, mut patch) = (group.spec.clone(), Vec::new(), serde_json::Map::new());
+    let (mut spec, mut effects, mut patch) = (group.spec.clone(), Vec::new(), GroupPatch::default());
     if role != SiteRole::PrimaryCandidate {
         let chosen = spec.sites.iter_mut().filter(|other| other.name == *site);
         chosen.for_each(|chosen| chosen.role = SiteRole::PrimaryCandidate);
-        patch.insert("sites".to_owned(), json!(spec.sites));
-        effects.push(format!("the role of {site} becomes PrimaryCandidate"));
+        patch.spec.insert("sites".to_owned(), json!(spec.sites));
+        effects.push(format!(
+            "the role of {site} becomes PrimaryCandidate; make the same change in the group's Helm values or manifest, or its next \
+             deployment will try to undo it"
+        ));
     }
-    if lacks_ackers(group, site) {
-        spec.durability = Some(Durability::Async);
-        patch.insert("durability".to_owned(), json!(spec.durability));
-        effects.push("spec.durability becomes Async, because too few sites are left to acknowledge commits".to_owned());
+    if let Some(waiver) = describe_waiver(group, site) {
+        patch.annotations.insert(WAIVE_MIN_WAIT_COUNT, "true".to_owned());
+        effects.push(waiver);
     }
     if let Some(problem) = bloodraven_crd::validate(&spec).first() {
         bail!("as a candidate, {problem}");
@@ -153,8 +158,8 @@ pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
     });
     let lost = lost.map(|other| other.name.as_str()).collect::<Vec<_>>().join(" and ");
     Ok(Takeover {
-        spec: (!patch.is_empty()).then_some(Value::Object(patch)),
-        effect: effects.join(", and "),
+        patch: (!effects.is_empty()).then_some(patch),
+        effect: effects.join("; "),
         loss: describe_loss(group, site),
         danger: (!lost.is_empty() && !live_run(group).is_some_and(is_proven)).then(|| {
             format!("make sure that {lost} are stopped: if they are only cut off from this cluster, they keep accepting writes")
@@ -180,22 +185,55 @@ fn has_usable_data(group: &Group, site: &SiteName) -> bool {
     })
 }
 
-/// Whether too few other sites could acknowledge the commits of `site`, judged by the status.
-pub(super) fn lacks_ackers(group: &Group, site: &SiteName) -> bool {
+/// Describes the waiver that `site` needs if, judged by the status, too few other sites could acknowledge its commits.
+pub(super) fn describe_waiver(group: &Group, site: &SiteName) -> Option<String> {
     let others = group
         .spec
         .sites
         .iter()
-        .filter(|other| other.name != *site && has_usable_data(group, &other.name));
+        .filter(|other| other.name != *site && has_usable_data(group, &other.name))
+        .filter(|other| !fitness::is_paused(group, &other.name));
     let ackers = others
         .filter(|other| durability::could_acknowledge(group, other, &fitness::recorded_problems(group, &other.name)));
-    group
-        .spec
-        .wait_count()
-        .is_some_and(|needed| ackers.count() < needed as usize)
+    (ackers.count() < durability::floor(group) as usize).then(|| {
+        format!("the floor of spec.semiSync is waived until enough replicas are back, so writes to {site} may have no second copy meanwhile")
+    })
+}
+
+/// Describes what the promotion of `site` loses if the primary was alone, and has not returned with its data.
+pub(super) fn describe_lone_primary(group: &Group, site: &SiteName) -> Option<String> {
+    group.spec.wait_count()?;
+    let run = live_run(group);
+    let source = run
+        .and_then(|run| run.source_site.as_ref())
+        .or_else(|| primary::last_known(group))?;
+    let status = fitness::status_of(group, source)?;
+    let server = run.and_then(|run| run.source_server_uuid).or(status.server_uuid)?;
+    let has_returned = status.state == SiteState::ReadOnly && status.server_uuid == Some(server);
+    (durability::recorded_count(group, server) == 0 && !has_returned).then(|| {
+        let may_run = if run.is_some_and(is_proven) {
+            ""
+        } else {
+            ", and it may still be accepting writes"
+        };
+        format!(
+            "every acknowledged write that {site} has not received: {source} was alone, so it may have the only copy{may_run}{}",
+            describe_backlog(group, site)
+        )
+    })
 }
 
 fn describe_loss(group: &Group, site: &SiteName) -> String {
+    describe_lone_primary(group, site).unwrap_or_else(|| {
+        format!(
+            "every transaction that {site} has not received{}",
+            describe_backlog(group, site)
+        )
+    })
+}
+
+/// The end of a sentence that counts the transactions which the site is known to lack. Empty if there are none.
+fn describe_backlog(group: &Group, site: &SiteName) -> String {
     // Errant transactions are no part of the group's history, whichever site is promoted.
     let executed = |site: &SiteName| {
         let status = fitness::status_of(group, site)?;
@@ -204,11 +242,10 @@ fn describe_loss(group: &Group, site: &SiteName) -> String {
     };
     let seen = group.spec.sites.iter().filter_map(|other| executed(&other.name));
     let seen = seen.fold(GtidSet::new(), |all, set| all.union(&set));
-    let loss = format!("every transaction that {site} has not received");
     match executed(site).map(|own| seen.subtract(&own).count()) {
-        None | Some(0) => loss,
+        None | Some(0) => String::new(),
         Some(count) => format!(
-            "{loss}; other sites were last seen with {} that it has not applied",
+            "; other sites were last seen with {} that {site} has not applied",
             counted(count, "transaction")
         ),
     }
@@ -239,7 +276,7 @@ pub(super) async fn run(server: &Server, options: &Choose, mut group: Group) -> 
     if !options.accept_loss || takeover.danger.is_some() && !options.confirm_stopped {
         eprintln!("promoting {site} loses {}", takeover.loss);
         let notes = takeover
-            .spec
+            .patch
             .map(|_| takeover.effect)
             .into_iter()
             .chain(takeover.danger);
@@ -249,12 +286,12 @@ pub(super) async fn run(server: &Server, options: &Choose, mut group: Group) -> 
     }
     println!("chose {site}; accepted loss: {}", takeover.loss);
     let deadline = Instant::now() + TIMEOUT + group.spec.sidecar.lease_timeout.get();
-    let (mut needs_patch, mut run_id) = (takeover.spec.is_some(), None);
+    let (mut needs_patch, mut run_id) = (takeover.patch.is_some(), None);
     while writable_sites(&group).is_empty() && Instant::now() < deadline {
         if needs_patch {
             // The patch has the whole list of sites, so it is derived from the version that it is applied to.
-            needs_patch = match plan(&group, &site)?.spec {
-                Some(patch) => server.patch_spec(&group, patch).await? != crate::api::WriteOutcome::Done,
+            needs_patch = match plan(&group, &site)?.patch {
+                Some(patch) => server.merge(&group, &patch).await? != WriteOutcome::Done,
                 None => false,
             };
             if !needs_patch {
@@ -276,15 +313,10 @@ pub(super) async fn run(server: &Server, options: &Choose, mut group: Group) -> 
     let (name, namespace) = (&group.key.name, &group.key.namespace);
     if writable_sites(&group) != [site.as_str()] {
         eprintln!(
-            "{site} is not the primary, and the changes to the spec remain; see: kubectl bloodraven explain {name} --namespace {namespace}"
+            "{site} is not the primary, and the changes to the group remain; see: kubectl bloodraven explain {name} --namespace {namespace}"
         );
         return Ok(exit::NOT_STARTED);
     }
     println!("{site} accepts writes");
-    if takeover.spec.is_some() {
-        println!(
-            "make the same changes in the group's Helm values or manifest, or its next deployment will try to undo them"
-        );
-    }
     Ok(exit::SUCCESS)
 }

@@ -6,6 +6,7 @@ pub(crate) mod columns;
 mod compact;
 mod detail;
 mod dry_run;
+pub(crate) mod durability;
 mod emergency;
 mod explain;
 mod findings;

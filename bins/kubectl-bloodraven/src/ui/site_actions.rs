@@ -3,14 +3,14 @@
 
 use anyhow::{Context as _, ensure};
 use bloodraven_failover::fitness;
-use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, RECLONE_SITE};
+use bloodraven_types::annotation::{EMERGENCY_CONFIRM_STOPPED, RECLONE_SITE};
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 use serde::Serialize;
-use serde_json::Value;
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{GroupPatch, Server, WriteOutcome};
 use crate::choose::last_site;
+use crate::render::durability::describe_lone_period;
 use crate::site_work::{self, Change};
 use crate::{choose, reclone};
 
@@ -30,8 +30,8 @@ pub(super) struct Offer {
 /// The write that an action makes.
 pub(super) enum SiteChange {
     Annotation(Change),
-    /// A patch of the spec, and the message for the user.
-    Spec(Value, String),
+    /// A patch, and the message for the user.
+    Patch(GroupPatch, String),
 }
 
 impl SiteChange {
@@ -39,7 +39,7 @@ impl SiteChange {
     pub(super) async fn write(self, server: &Server, group: &Group) -> anyhow::Result<(WriteOutcome, String)> {
         Ok(match self {
             Self::Annotation(change) => (change.write(server, group).await?, change.report),
-            Self::Spec(patch, report) => (server.patch_spec(group, patch).await?, report),
+            Self::Patch(patch, report) => (server.merge(group, &patch).await?, report),
         })
     }
 }
@@ -93,7 +93,10 @@ fn offer_pause(group: &Group, site: &SiteName) -> Option<Offer> {
     }
     let effect = format!(
         "Until it is resumed, {site} is not repaired, promoted, read from or counted as an acknowledger. If the failover of the \
-         group depends on {site}, the group cannot fail over meanwhile."
+         group depends on {site}, the group cannot fail over meanwhile.{}",
+        describe_lone_period(group, site)
+            .map(|text| format!(" Until then, {text}."))
+            .unwrap_or_default()
     );
     Some(Offer::new("Pause", effect, None, site_work::pause(group, site).ok()?))
 }
@@ -127,7 +130,7 @@ fn offer_reclone(group: &Group, site: &SiteName) -> Option<Offer> {
     Some(Offer::new("Reclone", effect, Some(loss), change))
 }
 
-/// The two steps that promote the last site: the change of the spec, and then the confirmation that the failover waits for.
+/// The two steps that promote the last site: the change of the group, and then the confirmation that the failover waits for.
 fn offer_takeover(group: &Group, site: &SiteName) -> Option<Offer> {
     let awaits_confirmation = last_site::awaits_confirmation(group, site);
     if group.site(site)?.role != SiteRole::DisasterRecovery && !awaits_confirmation {
@@ -138,17 +141,14 @@ fn offer_takeover(group: &Group, site: &SiteName) -> Option<Offer> {
         .danger
         .map(|danger| format!("First {danger}. "))
         .unwrap_or_default();
-    if let Some(patch) = takeover.spec {
+    if let Some(patch) = takeover.patch {
         let report = format!("An emergency failover to {site} follows. If it waits, choose {site} again.");
         return Some(Offer {
             verb: "Choose",
-            effect: format!(
-                "{danger}In the spec, {}. Make the same change in the group's Helm values or manifest. {report}",
-                takeover.effect
-            ),
+            effect: format!("{danger}The group changes: {}. {report}", takeover.effect),
             subject: format!("{} {}", takeover.effect, takeover.loss),
             loss: Some(takeover.loss),
-            change: SiteChange::Spec(patch, report),
+            change: SiteChange::Patch(patch, report),
         });
     }
     let change = Change {
@@ -162,15 +162,16 @@ fn offer_takeover(group: &Group, site: &SiteName) -> Option<Offer> {
 
 fn offer_choice(group: &Group, site: &SiteName) -> Option<Offer> {
     let choice = choose::validate_choice(group, site).ok()?;
-    let change = Change {
-        annotation: EMERGENCY_CHOICE,
-        value: choice.annotation_value(site),
-        report: format!("Chose {site}."),
-    };
-    let warning = choice.warning.map(|warning| format!(" Warning: {warning}"));
+    let waiver = choice.waiver.as_ref().map(|waiver| format!(" Also, {waiver}."));
     let effect = format!(
         "The emergency failover stops waiting and promotes {site}, if that site can be promoted at all.{}",
-        warning.unwrap_or_default()
+        waiver.unwrap_or_default()
     );
-    Some(Offer::new("Choose", effect, Some(choice.loss), change))
+    Some(Offer {
+        verb: "Choose",
+        subject: format!("{} {effect} {}", choice.run_id, choice.loss),
+        effect,
+        change: SiteChange::Patch(choice.patch(site), format!("Chose {site}.")),
+        loss: Some(choice.loss),
+    })
 }

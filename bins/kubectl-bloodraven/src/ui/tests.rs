@@ -154,9 +154,9 @@ fn the_last_site_is_offered_in_two_steps() {
     assert_eq!(choice(&Fixture::healthy().group()), None);
     let lost = Fixture::with_sites([("unreachable", 1), ("unreachable", 1), ("read-only", 1)]);
     let mut group = lost.clone().group();
-    group.spec.durability = bloodraven_types::enums::Durability::SemiSync;
+    group.spec.durability = Some(bloodraven_types::enums::Durability::SemiSync);
     let first = choice(&group).unwrap();
-    for words in ["iad and pdx are stopped", "PrimaryCandidate", "Async"] {
+    for words in ["iad and pdx are stopped", "PrimaryCandidate", "is waived"] {
         assert!(first.contains(words), "{first}");
     }
 

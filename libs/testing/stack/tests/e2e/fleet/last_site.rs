@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use bloodraven_stack::{Stack, StackOptions};
-use bloodraven_types::SiteState;
-use bloodraven_types::enums::EmergencyWaitReason;
+use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
+use bloodraven_types::enums::{Durability, EmergencyWaitReason};
+use bloodraven_types::{Group, SiteState};
 
 use crate::fleet::fixture::*;
 use crate::support::writable_sites;
 
 async fn promote_last_site(options: StackOptions, loses_sidecars: bool) -> TestResult {
     let stack = start(options).await?;
+    let durability = stack.read_group().await?.spec.durability;
     insert(&stack, IAD, 20).await?;
     catch_up(&stack, ORD, IAD).await?;
     assert_eq!(
@@ -35,8 +37,15 @@ async fn promote_last_site(options: StackOptions, loses_sidecars: bool) -> TestR
     println!("{refusal}\n{printed}");
     insert(&stack, ORD, 1).await?;
     assert_eq!(count_rows(&stack, ORD).await?, 21);
+    let is_waived = |group: &Group| group.annotation(WAIVE_MIN_WAIT_COUNT).is_some();
+    let group = stack.read_group().await?;
+    assert_eq!(group.spec.durability, durability);
+    assert_eq!(is_waived(&group), durability == Some(Durability::SemiSync));
 
     assert_candidates_rejoin(&stack, loses_sidecars).await?;
+    stack
+        .wait_until("the end of the waiver", SCENARIO_TIMEOUT, |group| !is_waived(group))
+        .await?;
     Ok(stack.down().await?)
 }
 
@@ -63,10 +72,16 @@ async fn assert_candidates_rejoin(stack: &Stack, needs_sidecars: bool) -> TestRe
     catch_up(stack, IAD, ORD).await
 }
 
-/// Under `SemiSync` and with both hosts gone, the command also switches to `Async` and replaces the lost sidecar's consent.
+/// Under `SemiSync` and with both hosts gone, the command also replaces the lost sidecar's consent, and waives the floor until a replica is back.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_hosts() -> TestResult {
-    promote_last_site(options("last-hosts"), true).await
+    promote_last_site(options("last-hosts").with_semi_sync(), true).await
+}
+
+/// A default group needs no waiver.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_site_takes_over_without_a_floor() -> TestResult {
+    promote_last_site(options("last-default"), true).await
 }
 
 /// Under `Async` and with the sidecars still running, the same command works.
@@ -78,7 +93,7 @@ async fn the_last_site_takes_over_from_lost_servers() -> TestResult {
 /// Candidates that return empty do not count as acknowledgers, so the last site can commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_volumes() -> TestResult {
-    let stack = start(options("last-volumes")).await?;
+    let stack = start(options("last-volumes").with_semi_sync()).await?;
     as_root(
         &stack,
         ORD,
