@@ -92,6 +92,7 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     for status in &group.status.sites {
         found.extend(check_site(group, status, now));
     }
+    found.extend(crate::durability::check_durability(group));
     found.extend(check_fitness(group, objects));
     found.extend(crate::backups::check_backups(group, now));
     found.extend(crate::encryption::check_keys(group));
@@ -176,14 +177,6 @@ fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding
                 );
             }
         }
-    }
-    if let Some(problem) = &status.semi_sync_problem {
-        let fix = format!(
-            "kubectl bloodraven prepare {name}, which loads the plugins; the controllers configure the rest once \
-             enough replicas are connected"
-        );
-        let finding = Finding::error(format!("spec.durability is not in effect: {problem}"));
-        found.push(finding.at_site(&site).with_fix(fix));
     }
     if let Some(problem) = &status.sidecar_problem {
         found.push(Finding::error(problem).at_site(&site).with_fix(sidecar_fix(name)));

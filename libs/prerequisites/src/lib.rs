@@ -12,6 +12,7 @@ mod accounts;
 mod backups;
 mod caches;
 mod channel;
+mod durability;
 mod encryption;
 mod external_dns;
 mod facts;

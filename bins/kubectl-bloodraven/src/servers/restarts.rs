@@ -129,9 +129,9 @@ fn check_acknowledgers(group: &Group) -> Option<Finding> {
         .collect();
     (!needed.is_empty()).then(|| {
         let detail = format!(
-            "commits wait while {} restarts, because too few other sites acknowledge them (spec.semiSync.waitCount is {})",
+            "commits wait while {} restarts, because too few other sites acknowledge them (the floor of spec.semiSync is {})",
             needed.join(" or "),
-            group.spec.semi_sync.wait_count
+            durability::floor(group)
         );
         Finding::note(detail).with_fix(format!("add a site or, before maintenance, {}", durability::waiver_advice(group)))
     })
@@ -148,10 +148,11 @@ mod tests {
     use crate::fixture::Fixture;
 
     /// A pod, `StatefulSet` and Service as in the examples have no finding, and each deviation has exactly one.
-    /// Under `SemiSync`, a missing hook is an error.
+    /// Unless the group is `Async`, a missing hook is an error.
     #[tokio::test]
     async fn each_unsafe_setting_is_reported() {
-        let group = Fixture::idle().group();
+        let mut group = Fixture::idle().group();
+        group.spec.durability = Some(Durability::Async);
         let labels = json!({
             "app.kubernetes.io/name": "mysql", "app.kubernetes.io/instance": "orders", "shipstream.io/site": "iad",
         });
@@ -205,7 +206,7 @@ mod tests {
             let found = check_restarts(&server, &group).await;
             assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
             let mut semi_sync = group.clone();
-            semi_sync.spec.durability = Some(Durability::SemiSync);
+            semi_sync.spec.durability = None;
             let is_loss =
                 |finding: &Finding| finding.severity == Severity::Error && finding.detail.contains("confirm commits");
             assert_eq!(

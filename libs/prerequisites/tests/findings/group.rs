@@ -69,7 +69,7 @@ fn each_problem_is_found() {
                 stored["status"]["sites"][1]["semiSyncProblem"] = json!("the plugin semisync_replica is not loaded")
             },
             Severity::Error,
-            "spec.durability is not in effect",
+            "semi-synchronous replication is not in effect",
             "kubectl bloodraven prepare orders",
         ),
         (
@@ -457,5 +457,58 @@ fn backups_that_have_stopped_are_reported() {
         let found = check(old);
         assert_eq!(worst_severity(&found), Some(Severity::Warning), "{field}");
         assert!(found[0].fix.as_ref().unwrap().contains(expected), "{found:?}");
+    }
+}
+
+/// `Async` is a warning with its fix, until the group says how much loss it accepts.
+#[test]
+fn async_needs_a_loss_limit() {
+    let mut group = group(|stored| stored["spec"]["durability"] = json!("Async"));
+    let [found] = run_group_checks(&group, &healthy(), now()).try_into().unwrap();
+    assert_eq!(found.severity, Severity::Warning);
+    assert!(found.fix.unwrap().contains(r#"{"spec":{"durability":null}}"#));
+    group.spec.replication.max_data_loss_seconds = Some(30);
+    assert_eq!(run_group_checks(&group, &healthy(), now()), []);
+}
+
+const PRIMARY_UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429561";
+
+/// A lone primary is an error that names its cause, and suggests `prepare` only for a missing plugin.
+#[test]
+fn a_lone_primary_has_a_cause() {
+    let check = |problem: &str, replica_problems: Value| {
+        let group = group(|stored| {
+            let sites = &mut stored["status"]["sites"];
+            (sites[0]["serverUUID"], sites[0]["semiSyncProblem"]) = (json!(PRIMARY_UUID), json!(problem));
+            sites[1]["problems"] = replica_problems;
+        });
+        let found = bloodraven_prerequisites::judge_group(&group, &healthy(), now()).remove(0);
+        assert_eq!(found.severity, Severity::Error);
+        (found.detail, found.fix.unwrap().contains("prepare"))
+    };
+    let (detail, suggests_prepare) = check("2 replicas acknowledge commits, but only 1 are known", json!([]));
+    assert!(detail.contains("only 1 are known") && !suggests_prepare, "{detail}");
+    let missing = json!([{ "code": "SemiSyncPluginMissing", "message": "kubectl bloodraven prepare orders" }]);
+    let (detail, suggests_prepare) = check("the primary is alone", missing);
+    assert!(detail.contains("not loaded on pdx") && suggests_prepare, "{detail}");
+}
+
+/// A waiver is a warning while the floor is met or if it is misspelled, and only a note while it is needed.
+#[test]
+fn an_unused_waiver_is_a_warning() {
+    for (value, count, severity, words) in [
+        ("true", 2, Severity::Warning, "not used"),
+        ("yes", 2, Severity::Warning, "no effect"),
+        ("true", 1, Severity::Note, "is waived"),
+    ] {
+        let mut group = group(|stored| {
+            stored["metadata"]["annotations"] = json!({ bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT: value });
+            stored["status"]["sites"][0]["serverUUID"] = json!(PRIMARY_UUID);
+            stored["status"]["semiSync"] =
+                json!({ "ackers": [], "inForce": { "serverUUID": PRIMARY_UUID, "waitCount": count } });
+        });
+        (group.spec.semi_sync.wait_count, group.spec.semi_sync.min_wait_count) = (2, Some(2));
+        let [found] = run_group_checks(&group, &healthy(), now()).try_into().unwrap();
+        assert!(found.severity == severity && found.detail.contains(words), "{found:?}");
     }
 }
