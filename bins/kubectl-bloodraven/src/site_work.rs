@@ -11,6 +11,7 @@ use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::OneSite;
 use crate::exit;
+use crate::render::durability::describe_lone_period;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const MAX_ATTEMPTS: u32 = 10;
@@ -65,16 +66,17 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     }
     if durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site) {
         bail!(
-            "without {site} too few sites would acknowledge commits (spec.semiSync.waitCount is {}); repair another site, or {}",
-            group.spec.semi_sync.wait_count,
+            "without {site} too few sites would acknowledge commits (the floor of spec.semiSync is {}); repair another site, or {}",
+            durability::floor(group),
             durability::waiver_advice(group)
         );
     }
     let mut paused = fitness::annotations::paused_sites(group);
     paused.insert(site.as_str());
+    let lone = describe_lone_period(group, site).map(|text| format!(" Meanwhile {text}."));
     let report = format!(
-        "{site} is paused: it is not repaired, promoted or read from. To resume: kubectl bloodraven resume {name} \
-         {site}"
+        "{site} is paused: it is not repaired, promoted or read from.{} To resume: kubectl bloodraven resume {name} {site}",
+        lone.unwrap_or_default()
     );
     Ok(pause_change(paused, report))
 }
@@ -185,6 +187,14 @@ mod tests {
             assert!(value(pause, &group, site).is_none(), "{site}");
         }
         assert!(value(pause, &group, "ord").is_some());
+    }
+
+    /// Without a floor the last acknowledger can be paused, and the report says that the primary is then alone.
+    #[test]
+    fn a_pause_names_a_lone_primary() {
+        let report = |site: &str| pause(&Fixture::idle().group(), &site.into()).unwrap().report;
+        assert!(report("pdx").contains("iad is alone"));
+        assert!(!report("ord").contains("alone"));
     }
 
     /// Data is accepted up to the time of the problem on record, and only if there is one.

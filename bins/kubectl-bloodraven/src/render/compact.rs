@@ -13,7 +13,8 @@ use super::list::latest_emergency;
 use super::waterfall::{Waterfall, history};
 use crate::ending::RunResult;
 
-pub(super) const HISTORY_ROWS: usize = 3;
+const HISTORY_ROWS: usize = 2;
+pub(super) const OPERATION_ROWS: usize = 3;
 
 /// One row for each section that the compact form leaves out, if it has any content.
 pub(super) fn header_rows(group: &Group) -> impl Iterator<Item = (&'static str, String)> {
@@ -43,7 +44,7 @@ pub(super) fn header_rows(group: &Group) -> impl Iterator<Item = (&'static str, 
     rows.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }
 
-/// Summarises the latest run, and lists a few before it.
+/// Summarises the latest run, and lists the one before it.
 pub(super) fn latest_runs(group: &Group, now: Timestamp) -> String {
     let (kind, source, target, rows) = match (latest_emergency(group), group.run()) {
         (Some(run), _) => (

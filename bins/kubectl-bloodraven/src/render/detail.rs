@@ -7,6 +7,7 @@ use bloodraven_types::{Group, Timestamp};
 
 use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
+use super::durability::describe_durability;
 use super::emergency::emergency;
 use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
 use super::keys::key_rows;
@@ -31,7 +32,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
             fields(0, header),
             sites(group, columns, now),
             compact::latest_runs(group, now),
-            operations(group, compact::HISTORY_ROWS, now)
+            operations(group, compact::OPERATION_ROWS, now)
         );
     }
     let mut text = fields(0, header);
@@ -97,6 +98,7 @@ fn header(seen: &GroupSnapshot, verdict: &Verdict, now: Timestamp) -> Vec<(&'sta
     let mut rows = vec![
         ("Status", verdict.health.to_string()),
         ("Failover", verdict.failover.to_string()),
+        ("Durability", describe_durability(group)),
         ("Group", name),
         ("Active site", or_placeholder(group.status.active_site.as_ref())),
         ("Last failover", or_placeholder(last)),

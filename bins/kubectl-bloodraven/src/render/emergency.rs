@@ -77,10 +77,13 @@ pub(super) fn loss_rows(run: &EmergencyFailover, waterfall: Option<&Waterfall>) 
     let known = run
         .lost_transaction_count
         .zip(run.lost_gtid.as_ref())
-        .filter(|_| unacknowledged.is_none());
+        .filter(|_| unacknowledged.is_none())
+        // The history also counts what was found when the former primary returned.
+        .filter(|(count, _)| waterfall.is_none_or(|found| found.run.lost_transaction_count <= Some(*count)));
     let known = known.map(|(count, set)| format!("at least {} ({set})", counted(count, "transaction")));
     let rows = [
         ("Lost", known.or_else(|| waterfall?.loss.clone())),
+        ("Proof", waterfall.and_then(|waterfall| waterfall.proof.clone())),
         (
             "Unacknowledged",
             unacknowledged.map(|count| format!("{count}, which no client saw commit")),

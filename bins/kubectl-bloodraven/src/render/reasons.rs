@@ -317,7 +317,7 @@ pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Expla
             "fix the applier error under Detail, or accept the loss by choosing another site",
         ),
         EmergencyWaitReason::AckersSilent => explanation(
-            "too few acknowledging sites are available: acknowledged writes may be missing, or a new primary could not commit",
+            "acknowledged writes may be missing, because the primary was alone or too few of its replicas respond, or a new primary could not commit",
             "bring one of the listed sites back online, or run the command under Detail",
         ),
         EmergencyWaitReason::InvalidGTID => explanation(

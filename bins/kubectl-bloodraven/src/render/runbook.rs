@@ -1,8 +1,7 @@
 //! Selects the runbook sections that `explain` links to.
 
-use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::automation_hold;
-use bloodraven_failover::standby;
+use bloodraven_failover::{durability, fitness, standby};
 use bloodraven_prerequisites::expires_soon;
 use bloodraven_types::enums::{ConvergenceReason, Outcome, Phase, RecoveryState, WaitReason};
 use bloodraven_types::group::SiteStatus;
@@ -15,6 +14,7 @@ use crate::ending::RunResult;
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";
 const REPLICA_LAGS: &str = "k8s/runbook.md#mysqlreplicalags";
 const FAILOVER_NOT_READY: &str = "k8s/runbook.md#mysqlfailovernotready";
+const PRIMARY_ALONE: &str = "k8s/runbook.md#mysqlprimaryalone";
 const SOURCE_NOT_FOLLOWED: &str = "k8s/runbook.md#mysqlsourcenotfollowed";
 const SITE_UNFIT: &str = "k8s/runbook.md#mysqlsiteunfit";
 /// The replication lag above which the alert fires.
@@ -71,6 +71,7 @@ pub(super) fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&
         ),
         (!seen.has_controllers || lacks_controller, Section::WithoutLeader.link()),
         (standby::summary::source_problem(group).is_some(), SOURCE_NOT_FOLLOWED),
+        (seen.has_writer && durability::is_alone(group), PRIMARY_ALONE),
         (!seen.can_fail_over, FAILOVER_NOT_READY),
         (is_under_way, Section::FailoverStuck.link()),
         (is_any(RecoveryState::RecoveryBlocked), Section::SiteHasParted.link()),

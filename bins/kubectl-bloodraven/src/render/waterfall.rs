@@ -32,6 +32,8 @@ pub(crate) struct Waterfall {
     outage: Option<Outage>,
     /// The data that the run lost. Absent unless it promoted a site.
     pub(super) loss: Option<String>,
+    /// Why an emergency failover has lost nothing.
+    pub(super) proof: Option<String>,
     /// The dropped transactions that no client saw commit.
     pub(super) unacknowledged: Option<String>,
     /// The delayed replicas that applied their backlog.
@@ -63,13 +65,13 @@ pub(crate) fn waterfalls(group: &Group, now: Timestamp) -> Vec<Waterfall> {
             run.outcome = Some(ending.outcome.to_string());
             run.reason = ending.reason.map(|reason| reason.to_string());
         }
-        Waterfall::new(run, now)
+        Waterfall::new(group, run, now)
     };
     latest_runs(&group.status).into_iter().map(build).collect()
 }
 
 impl Waterfall {
-    fn new(run: RunSummary, now: Timestamp) -> Self {
+    fn new(group: &Group, run: RunSummary, now: Timestamp) -> Self {
         let mut starts = run.phase_starts();
         let elapsed = u64::try_from(now.since(run.start_time()).as_millis()).unwrap_or(u64::MAX);
         let offset = |outage: RecordedOutage| {
@@ -118,6 +120,7 @@ impl Waterfall {
             total: starts.last().map_or(0, |(_, start)| *start),
             outage,
             loss: describe_loss(&run),
+            proof: describe_proof(group, &run),
             unacknowledged: run.unacknowledged_transaction_count.map(at_least),
             undelayed: (!run.undelayed_sites.is_empty()).then(|| {
                 let sites = list(&run.undelayed_sites);
@@ -244,10 +247,41 @@ fn describe_loss(run: &RunSummary) -> Option<String> {
         return (outcome == Outcome::Succeeded.as_str()).then(|| "none".to_owned());
     }
     (outcome == EmergencyOutcome::Promoted.as_str()).then(|| match run.lost_transaction_count {
-        None => "unknown".to_owned(),
+        None => run.loss_window_seconds.map_or_else(
+            || "unknown".to_owned(),
+            |seconds| format!("at most the last {seconds} s of writes"),
+        ),
         Some(0) => "none".to_owned(),
         Some(count) => at_least(count),
     })
+}
+
+/// Only the run's record has the members that were heard.
+fn describe_proof(group: &Group, run: &RunSummary) -> Option<String> {
+    let is_promoted = run.outcome.as_deref() == Some(EmergencyOutcome::Promoted.as_str());
+    let (source, target) = (run.source_site.as_ref()?, run.target_site.as_ref()?);
+    if !is_promoted || run.lost_transaction_count != Some(0) {
+        return None;
+    }
+    if run.source_intact {
+        return Some(if source == target {
+            format!("{source} returned with all its data")
+        } else {
+            format!("{source} responded with all its data, and {target} applied it")
+        });
+    }
+    let record = group
+        .status
+        .emergency
+        .as_deref()
+        .filter(|record| record.run_id == run.run_id)?;
+    let heard = record.ackers_heard.as_ref()?;
+    Some(format!(
+        "each commit waited for {} of {}, and {target} has all that was acknowledged by {}",
+        heard.wait_count,
+        counted(heard.ackers, "replica"),
+        list(&heard.heard)
+    ))
 }
 
 fn at_least(count: u64) -> String {

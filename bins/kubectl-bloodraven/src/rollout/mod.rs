@@ -27,6 +27,7 @@ use crate::api::{Server, WriteOutcome};
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
 use crate::promote::{self, print_progress};
+use crate::render::durability::describe_lone_period;
 use crate::servers::passwords::{self, Administrator};
 use crate::{claim, clock, pods, prepare};
 
@@ -148,8 +149,12 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
             Step::Done => return Box::pin(complete_rollout(server, options, login, &snapshot, start)).await,
         };
         let Some(reason) = wait_reason else {
-            if matches!(snapshot.step, Step::Restart(_)) {
+            if let Step::Restart(member) = &snapshot.step {
                 print_progress(start, &snapshot.step.to_string());
+                let lone = describe_lone_period(&snapshot.group, &member.site);
+                if let Some(lone) = lone.filter(|_| member.workload == members::Workload::Mysql) {
+                    print_progress(start, &format!("until {} is back, {lone}", member.site));
+                }
             }
             step_start = Instant::now();
             continue;

@@ -247,8 +247,8 @@ fn check_acknowledgers(group: &Group, site: &SiteName) -> Option<Step> {
     (durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site)).then(|| {
         Step::Refuse(format!(
             "writes would stop while a replica restarts, because too few other sites acknowledge commits \
-             (spec.semiSync.waitCount is {}); add a site, or {}",
-            group.spec.semi_sync.wait_count,
+             (the floor of spec.semiSync is {}); add a site, or {}",
+            durability::floor(group),
             durability::waiver_advice(group)
         ))
     })

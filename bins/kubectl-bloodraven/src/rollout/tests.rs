@@ -332,6 +332,19 @@ fn a_required_acknowledger_is_not_restarted() {
     assert!(matches!(cluster.step(), Step::Refuse(_)));
 }
 
+/// A default group of two sites restarts its only replica, fails over to it, and restarts the former primary.
+#[test]
+fn two_sites_roll_without_a_floor() {
+    let mut cluster = Cluster::outdated(|pod| pod.starts_with("mysql"));
+    cluster.group.spec.sites.truncate(2);
+    cluster.members.retain(|member| member.site.as_str() != "ord");
+    cluster.assert_restarts("mysql-pdx");
+    cluster.member("mysql-pdx").is_outdated = false;
+    assert!(matches!(cluster.step(), Step::FailOver { .. }), "{:?}", cluster.step());
+    cluster.settle("pdx");
+    cluster.assert_restarts("mysql-iad");
+}
+
 /// Any move waits for deployment holds, and a failover also waits for the cooldown and is refused without a candidate.
 #[test]
 fn the_failover_waits_for_holds_and_the_cooldown() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::standby;
@@ -173,8 +174,17 @@ fn components(group: &Group, spec: &SiteSpec, status: &SiteStatus, fault: Level)
         .semi_sync
         .as_ref()
         .is_some_and(|semi_sync| semi_sync.ackers.contains(&spec.name));
-    if let Some(problem) = &status.semi_sync_problem {
-        parts.push(fault.explained("Semi-sync inactive", problem));
+    let is_primary = primary::published(group) == Some(&spec.name);
+    if is_primary && durability::is_alone(group) {
+        let problem = status.semi_sync_problem.as_deref();
+        parts.push(fault.explained("Alone", problem.unwrap_or("its writes have no second copy")));
+    } else if let Some(problem) = &status.semi_sync_problem {
+        let label = if is_primary {
+            "Too few replicas"
+        } else {
+            "Semi-sync inactive"
+        };
+        parts.push(fault.explained(label, problem));
     } else if is_acker && (status.replicating || status.state == SiteState::Writable) {
         parts.push(Level::Healthy.badge("Semi-sync"));
     }

@@ -14,6 +14,7 @@ use super::actions::cancelable;
 use super::related::RelatedView;
 use super::{runbook, sites};
 use crate::feed::Groups;
+use crate::render::durability::describe_durability;
 use crate::render::formatting::{self, ago};
 use crate::render::{GroupSnapshot, PastRuns, backup, cache_problem, explanation, operation_rows, waterfalls};
 use crate::verdict::{Badge, Level, Verdict};
@@ -103,7 +104,7 @@ pub(super) fn group(seen: &GroupSnapshot, related: &RelatedView, now: Timestamp)
         "failover": verdict.failover,
         "primary": primary::published(group),
         "source": crate::standby::describe_source(group),
-        "durability": group.spec.durability,
+        "durability": describe_durability(group),
         "dns": group.spec.dns.as_ref().map(|dns| &dns.hostname),
         "schedule": crate::schedule::describe(group),
         "sites": group.spec.sites.iter().map(|site| sites::site(seen, site, now)).collect::<Vec<_>>(),

@@ -4,6 +4,7 @@ mod next_steps;
 
 use std::time::Duration;
 
+use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
@@ -85,6 +86,7 @@ pub(crate) fn explanation(
     }
     let has_writer = can_commit && write_outage.is_empty();
     text.append(write_outage);
+    text.append(describe_lone_primary(group).filter(|_| has_writer).unwrap_or_default());
     let obstacle = describe_failover_obstacle(group).filter(|_| has_writer && has_controllers);
     let can_fail_over = obstacle.is_none();
     text.append(obstacle.unwrap_or_default());
@@ -179,6 +181,18 @@ fn describe_blocked_primary(group: &Group) -> Option<Report> {
     Some(Report::block(&state, &problem.message, None, &next).with_blank_line())
 }
 
+/// Describes a primary whose commits wait for no replica.
+fn describe_lone_primary(group: &Group) -> Option<Report> {
+    let primary = primary::published(group).filter(|_| durability::is_alone(group) && !is_failing_over(group))?;
+    let block = Report::block(
+        &format!("{primary} is alone: its writes have no second copy"),
+        "no replica is known to acknowledge its commits, so no site would replace it automatically",
+        fitness::status_of(group, primary)?.semi_sync_problem.as_deref(),
+        &next_steps::for_obstacle(group, EmergencyWaitReason::AckersSilent.as_str()),
+    );
+    Some(block.with_blank_line())
+}
+
 /// Describes why the loss of the primary would not lead to a prompt failover.
 fn describe_failover_obstacle(group: &Group) -> Option<Report> {
     // The other blocks explain these.
@@ -190,7 +204,8 @@ fn describe_failover_obstacle(group: &Group) -> Option<Report> {
     let found = group
         .condition(FAILOVER_READY_CONDITION)
         .filter(|_| !is_failing_over(group))?;
-    (found.status == "False" && !covered.contains(&found.reason.as_str())).then(|| {
+    let is_alone = found.reason == EmergencyWaitReason::AckersSilent.as_str() && durability::is_alone(group);
+    (found.status == "False" && !covered.contains(&found.reason.as_str()) && !is_alone).then(|| {
         let state = format!(
             "the group would not fail over promptly if {} died now ({})",
             primary::published(group).map_or("its primary", |site| site.as_str()),

@@ -14,6 +14,8 @@ use crate::choose::last_site;
 use crate::liveness::Liveness;
 use crate::render::staleness::describe_stale_status;
 
+const MANUAL_UNFENCE: &str = "k8s/runbook.md#make-a-fenced-primary-writable";
+
 /// The way to a writer for a group that has neither one nor a failover in progress.
 pub(super) fn without_writer(group: &Group, liveness: &Liveness, now: Timestamp) -> String {
     if let Some(problem) = group.problems.first() {
@@ -42,7 +44,7 @@ pub(super) fn without_writer(group: &Group, liveness: &Liveness, now: Timestamp)
         }
         Some((site, SiteState::ReadOnly)) if follow_up::needs_manual_unfence(group, site) => {
             return format!(
-                "check who fenced {site}, and then make it writable manually; nothing does so automatically"
+                "check who fenced {site}, and then make it writable manually ({MANUAL_UNFENCE}); nothing does so automatically"
             );
         }
         Some(_) | None => {}
@@ -119,9 +121,10 @@ pub(super) fn for_obstacle(group: &Group, why: &str) -> String {
         let others = needed
             .iter()
             .filter(|other| durability::is_acknowledging(group, &other.name));
-        // One of the others would be promoted, and the rest must acknowledge its commits.
+        // One of the others would be promoted, and the rest must meet the floor.
         return if why == EmergencyWaitReason::AckersSilent.as_str()
-            && others.count() > group.spec.semi_sync.wait_count as usize
+            && !durability::is_alone(group)
+            && others.count() > durability::floor(group) as usize
         {
             format!("{next}; {}", fitness::annotations::pause_advice(group, &site.name))
         } else {

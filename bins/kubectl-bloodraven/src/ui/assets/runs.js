@@ -36,7 +36,8 @@ function runSection({ run, badge: outcome, started, notes }, index) {
     fields([
       [isEmergency ? "Cause" : "Reason", run.reason],
       ...notes,
-      ["Data loss", run.loss === "unknown" && "None was seen, but the former primary may have had writes that no other site received."],
+      ["Data loss", run.loss && run.loss !== "none" && run.lostTransactionCount == null && "None was seen, but the former primary may have had writes that no other site received."],
+      ["Proof", run.proof],
       ["Unacknowledged", run.unacknowledged && `${run.unacknowledged}, which no client saw commit`],
       ["Delayed replica", run.undelayed],
       ["Started", run.startTime],

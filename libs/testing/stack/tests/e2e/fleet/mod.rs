@@ -9,6 +9,7 @@ pub(crate) mod handover;
 mod health;
 mod keyring;
 mod last_site;
+mod lone_primary;
 mod manual_work;
 mod new_site;
 mod readiness;
