@@ -122,6 +122,11 @@ impl<P: Ports> Promotion<'_, P> {
         if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
             return Ok(self.failed(EmergencyWaitReason::TargetChanged, refusal.detail));
         }
+        if !target.is_writable() && self.has_committed(&target) {
+            // Like an unreachable target, it must count as the lost primary. Another survey would take its writes for errant ones.
+            let detail = "the target has accepted writes, and has been fenced or restarted since".to_owned();
+            return Ok(not_promoted(EmergencyWaitReason::TargetUnreachable, detail, true));
+        }
         self.may_be_writable = target.is_writable();
         let stop_others = || receivers::stop_all(self.ctx, group, self.given, self.cancel);
         // An earlier attempt removes the channel first, but an administrator who made the target writable may have left it.
@@ -143,6 +148,12 @@ impl<P: Ports> Promotion<'_, P> {
             stop_others().await;
         }
         self.make_writable(locked, &target).await
+    }
+
+    /// Whether the detached target has committed transactions since the survey, which an earlier attempt has allowed.
+    fn has_committed(&self, target: &ServerObservation) -> bool {
+        let executed = target.gtid_executed.parse::<GtidSet>();
+        target.channels.is_empty() && executed.is_ok_and(|executed| !self.goal.contains(&executed))
     }
 
     /// Verifies that the target is the server that the survey saw, and has the required transactions.
@@ -179,8 +190,12 @@ impl<P: Ports> Promotion<'_, P> {
             server: Some(target.clone()),
             ..MakeWritable::default()
         };
-        let gate = |group: &_, target: &_, answers: &_| {
-            emergency_gate::check(group, &command.target, target, &self.left_behind, answers)
+        let gate = |group: &_, target: &ServerObservation, answers: &judge::ProbeResults| {
+            // Once the target is writable, the history continues there, whatever a fenced site has. Only a second writer matters.
+            let mut answers = answers.clone();
+            answers
+                .retain(|_, answer| !target.is_writable() || answer.as_ref().is_ok_and(ServerObservation::is_writable));
+            emergency_gate::check(group, &command.target, target, &self.left_behind, &answers)
         };
         let mut progress = Progress::default();
         let outcome = request
