@@ -138,7 +138,8 @@ impl<'a, P: Ports> Pass<'a, P> {
 
     async fn change(&mut self, change: Change) -> Result<(), PassError> {
         let session = self.session.locked()?;
-        if let Some(admission) = self.desired.admission().filter(|_| change == Change::Acknowledge(true))
+        if change == Change::Acknowledge(true)
+            && let Some(admission) = self.desired.admission(self.evidence.group(self.desired))
             && session
                 .read_semi_sync()
                 .await?

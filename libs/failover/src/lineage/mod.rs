@@ -17,9 +17,9 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
-use crate::{durability, fitness};
 use crate::status::history;
 use crate::view::{primary, recorded};
+use crate::{durability, fitness};
 
 pub use record::{record_promotion, with_observed_primary};
 

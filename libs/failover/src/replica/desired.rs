@@ -1,5 +1,6 @@
 //! What a site should be, and the mandate under which it may be changed.
 
+use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::{Group, Phase, RunId, RunRef, SiteName, SiteSpec};
 
@@ -59,9 +60,9 @@ impl Desired<'_> {
     }
 
     /// The write that must precede enabling the site's acknowledgements. It stops a pass that found them disabled, and is about to
-    /// exclude the site. A failover's claim has stopped such a pass already.
-    pub fn admission(&self) -> Option<RecordChange> {
-        matches!(self.mandate, Mandate::Unclaimed | Mandate::SemiSync).then(|| RecordChange::Admit(self.name().clone()))
+    /// exclude the site. No such pass can run during a promotion. `locked` is the group as it was read under the role lock.
+    pub fn admission(&self, locked: &Group) -> Option<RecordChange> {
+        (!is_promoting(locked)).then(|| RecordChange::Admit(self.name().clone()))
     }
 
     /// Whether the mandate holds in this version of the group.
@@ -91,6 +92,14 @@ impl Desired<'_> {
             }
         }
     }
+}
+
+/// Whether a failover has chosen its target and has not ended. It enables acknowledgements without a write, which would prolong the
+/// write outage.
+pub(super) fn is_promoting(group: &Group) -> bool {
+    let emergency = group.status.emergency.as_deref();
+    emergency.is_some_and(|run| matches!(run.phase, EmergencyPhase::Promoting | EmergencyPhase::Publishing))
+        || claim::live_run(group).is_some_and(|run| matches!(run.phase, Phase::Promoting | Phase::Publishing))
 }
 
 fn is_claimed_site(group: &Group, site: &SiteName) -> bool {

@@ -44,7 +44,7 @@ enum Stage {
     Retired,
     Idle,
     ExcludeIdle,
-    /// The role lock is held, and other members have everything that this one has acknowledged.
+    /// The role lock is held. The other members are checked again, because this one may have acknowledged more until now.
     Exclude,
     Listed(SemiSyncReplica),
     Enable {
@@ -85,7 +85,10 @@ impl Plan for Acknowledger {
             Stage::Idle if may_exclude(desired, evidence)? => {
                 Actions::of(Locking::Plain).then(Self(Stage::ExcludeIdle))
             }
-            Stage::ExcludeIdle if evidence.semi_sync()?.replica.is_some_and(|replica| !replica.enabled) => {
+            Stage::ExcludeIdle
+                if evidence.semi_sync()?.replica.is_some_and(|replica| !replica.enabled)
+                    && may_exclude(desired, evidence)? =>
+            {
                 Actions::of(RecordChange::ExcludeVerified(site.clone(), Generation::of(group)))
                     .done(Some(NOT_CONNECTED.to_owned()))
             }
@@ -94,7 +97,8 @@ impl Plan for Acknowledger {
                 if evidence
                     .semi_sync()?
                     .replica
-                    .is_none_or(|replica| !replica.enabled && !replica.active) =>
+                    .is_none_or(|replica| !replica.enabled && !replica.active)
+                    && may_exclude(desired, evidence)? =>
             {
                 Actions::of(RecordChange::Exclude(site.clone(), Generation::of(group))).done(None)
             }

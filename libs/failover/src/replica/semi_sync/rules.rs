@@ -5,7 +5,7 @@ use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::observation::{Channel, SemiSyncSource};
 use bloodraven_types::{ServerUuid, SiteName, SiteState};
 
-use crate::replica::desired::Desired;
+use crate::replica::desired::{Desired, is_promoting};
 use crate::replica::evidence::{Evidence, Member, Read, SourceState};
 use crate::replica::record::RecordChange;
 use crate::replica::step::Actions;
@@ -42,7 +42,7 @@ pub(super) fn can_do_without(
     is_connected: bool,
 ) -> Result<bool, Read> {
     let group = desired.group;
-    if group.spec.wait_count().is_none() {
+    if group.spec.wait_count().is_none() || is_promoting(group) {
         return Ok(false);
     }
     let source = evidence.source_state()?;
