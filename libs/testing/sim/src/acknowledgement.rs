@@ -7,13 +7,34 @@ use bloodraven_types::SiteName;
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::server::{Replica, Server, Transaction};
-use crate::transaction::CommittedTransaction;
 use crate::world::WorldState;
 
 /// How long the `FallsBackToAsync` mutant waits before it commits without an acknowledgement.
 const ASYNC_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a source still counts a replica that has gone silent: `net_write_timeout`.
+const SILENT_CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl WorldState {
+    /// `Rpl_semi_sync_source_clients`. A source notices at once that a connection is closed, but not that it is silent.
+    pub(crate) fn count_semi_sync_clients(&mut self, site: &SiteName) -> u64 {
+        let (now, source) = (self.now(), self.servers.get(site));
+        let Some(source) = source.filter(|source| source.examination.semi_sync.is_some()) else {
+            return self.acknowledger_count(site);
+        };
+        let is_silent = |replica: &SiteName| {
+            !self.are_sites_connected(site, replica)
+                || (self.servers.get(replica)).is_some_and(|server| server.frozen || server.is_node_lost)
+        };
+        let mut clients = source.semi_sync_clients.clone();
+        clients.retain(|replica, at| now < *at + SILENT_CLIENT_TIMEOUT && is_silent(replica));
+        clients.extend((self.acknowledging_replicas(source)).map(|replica| (replica.site.clone(), now)));
+        let count = clients.len() as u64;
+        if let Some(source) = self.servers.get_mut(site) {
+            source.semi_sync_clients = clients;
+        }
+        count
+    }
+
     /// The number of replicas that acknowledge the site's commits.
     pub(crate) fn acknowledger_count(&self, site: &SiteName) -> u64 {
         let Some(source) = self.servers.get(site) else { return 0 };
@@ -30,7 +51,7 @@ impl WorldState {
         channels.iter().any(requests_acknowledgement)
     }
 
-    fn acknowledging_replicas<'a>(&'a self, source: &'a Server) -> impl Iterator<Item = &'a Server> {
+    pub(crate) fn acknowledging_replicas<'a>(&'a self, source: &'a Server) -> impl Iterator<Item = &'a Server> {
         self.servers.values().filter(|server| {
             let mut channels = server
                 .channels
@@ -55,48 +76,46 @@ impl WorldState {
                 .is_some_and(|wait_count| self.acknowledger_count(site) < wait_count)
     }
 
-    /// Acknowledges to clients the commits that have reached enough replicas.
+    /// Acknowledges to clients the commits that are on the disk, and that enough replicas have acknowledged.
     pub(crate) fn acknowledge_waiting(&mut self) {
-        let waiting = self.servers.values().filter(|server| !server.waiting.is_empty());
-        let falls_back = self.has_mutant(Mutant::FallsBackToAsync);
-        let mut acknowledged_by_site = Vec::new();
-        for source in waiting.filter(|source| !source.frozen) {
+        let (now, falls_back) = (self.now(), self.has_mutant(Mutant::FallsBackToAsync));
+        let mut due = Vec::new();
+        for source in self.servers.values_mut() {
+            if !source.accepts_writes() {
+                source.flushing.clear();
+            }
+            let flushed = source.flushing.extract_if(.., |commit| commit.at <= now);
+            due.extend(flushed.map(|commit| (source.site.clone(), commit.transaction)));
+            if source.frozen || source.waiting.is_empty() {
+                continue;
+            }
             let wait_count = source.required_acknowledgements().unwrap_or_default();
-            let ackers: Vec<&Server> = self.acknowledging_replicas(source).collect();
-            let is_due = |one: &&CommittedTransaction| {
-                let have = ackers
-                    .iter()
-                    .filter(|acker| acker.has_received(one.transaction))
-                    .count() as u64;
-                have >= wait_count || (falls_back && self.now() >= one.at + ASYNC_FALLBACK_TIMEOUT)
-            };
-            let due: Vec<Transaction> = source
-                .waiting
-                .iter()
-                .filter(is_due)
-                .map(|one| one.transaction)
-                .collect();
-            acknowledged_by_site.push((source.site.clone(), due));
+            let positions = &source.acknowledged_positions;
+            let released = source.waiting.extract_if(.., |commit| {
+                let count = positions
+                    .values()
+                    .filter(|position| **position >= commit.position)
+                    .count();
+                count as u64 >= wait_count || (falls_back && now >= commit.at + ASYNC_FALLBACK_TIMEOUT)
+            });
+            due.extend(released.map(|commit| (source.site.clone(), commit.transaction)));
+            source.hold_commits();
         }
-        for (site, transactions) in acknowledged_by_site {
-            if let Some(server) = self.servers.get_mut(&site) {
-                server.waiting.retain(|one| !transactions.contains(&one.transaction));
-                server.hold_commits();
-            }
-            for transaction in transactions {
-                self.acknowledge_to_client(&site, transaction);
-            }
+        for (site, transaction) in due {
+            self.acknowledge_to_client(&site, transaction);
         }
     }
 
     /// Acknowledges every waiting commit, as happens when semi-sync is disabled while clients are connected.
     pub(crate) fn acknowledge_all_waiting(&mut self, site: &SiteName) {
+        let now = self.now();
         let Some(server) = self.servers.get_mut(site) else {
             return;
         };
-        let waiting = std::mem::take(&mut server.waiting);
+        let (flushed, flushing): (Vec<_>, Vec<_>) = server.waiting.drain(..).partition(|commit| commit.at <= now);
+        server.flushing.extend(flushing);
         server.hold_commits();
-        for one in waiting {
+        for one in flushed {
             self.acknowledge_to_client(site, one.transaction);
         }
     }
@@ -105,6 +124,7 @@ impl WorldState {
     pub(crate) fn acknowledge_to_client(&mut self, site: &SiteName, transaction: Transaction) {
         self.record_acknowledged(site, transaction);
         self.check_write_permission(site);
+        self.check_last_write();
         self.check_restored_write(site, transaction);
         self.record_event(|| Event::Acknowledged(site.clone(), transaction));
     }

@@ -275,7 +275,7 @@ impl SimSession {
             });
         }
         let who = self.world.process_name();
-        let fabricated = self.world.state().fabricate_response(who, &statement);
+        let fabricated = self.world.state().fabricate_response(who, &self.site, &statement);
         if let Some(answer) = fabricated {
             return Ok(answer);
         }

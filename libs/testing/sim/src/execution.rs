@@ -27,9 +27,10 @@ impl WorldState {
         // These mutants stand for misreading the relay log everywhere, including in the adapter's check.
         let checks_relay_log =
             !self.has_mutant(Mutant::ReceivedNotLookedAt) && !self.has_mutant(Mutant::RelayTakenForApplied);
+        self.check_weakening(call);
         self.end_lost_connections(&call.site);
         let connected = self.channel_connectivity(&call.site);
-        let ackers = self.acknowledger_count(&call.site);
+        let ackers = self.count_semi_sync_clients(&call.site);
         let is_asked = self.is_asked_to_acknowledge(&call.site);
         self.record_heartbeats(&call.site, &connected);
         let Some(server) = self.servers.get_mut(&call.site) else {

@@ -74,19 +74,11 @@ impl Server {
         if !self.settings.channels.is_empty() {
             return self.settings.channels.clone();
         }
-        let reported = self.channels.iter().map(|channel| {
-            let _settings = ChannelSettings {
-                auto_position: true,
-                heartbeat_period: Some(Duration::from_millis(100)),
-                connecting: channel.io_started && now < channel.connected_at,
-                ..ChannelSettings::default()
-            };
-            ChannelSettings {
-                auto_position: true,
-                heartbeat_period: Some(Duration::from_millis(100)),
-                connecting: channel.io_started && now < channel.connected_at,
-                ..ChannelSettings::default()
-            }
+        let reported = self.channels.iter().map(|channel| ChannelSettings {
+            auto_position: true,
+            heartbeat_period: Some(Duration::from_millis(100)),
+            connecting: channel.io_started && now < channel.connected_at,
+            ..ChannelSettings::default()
         });
         reported.collect()
     }

@@ -102,6 +102,8 @@ pub enum Event {
     PrimaryObserved(String),
     /// An emergency failover record was announced.
     Emergency(RunRef, EmergencyPhase, String),
+    /// A process changed the record of the in-sync set.
+    InSyncSet(&'static str, Box<bloodraven_types::group::SemiSyncStatus>),
     /// A restore reported its progress or its result.
     Restore(String),
     /// A commit was acknowledged to a client.

@@ -83,6 +83,7 @@ impl WorldState {
 
     pub(crate) fn record_acknowledged(&mut self, site: &SiteName, transaction: Transaction) {
         let is_exempt = self.history.made_writable_manually.contains_key(site) || self.is_excused(site);
+        self.history.acknowledged_at = self.now();
         self.history
             .acknowledged
             .push(AcknowledgedWrite { transaction, is_exempt });

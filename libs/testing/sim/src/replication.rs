@@ -40,12 +40,12 @@ impl WorldState {
             && (source.purged.is_empty() || self.servers.get(site).is_some_and(has_purged))
     }
 
-    /// A server that is down receives nothing.
+    /// A server that is down or frozen receives nothing.
     pub(crate) fn is_reachable_from(&self, source: &Server, site: &SiteName) -> bool {
         let is_down = self
             .servers
             .get(site)
-            .is_some_and(|server| server.link == Link::Refusing);
+            .is_some_and(|server| server.link == Link::Refusing || server.frozen);
         !is_down && source.reachability() == Link::Up && self.are_sites_connected(&source.site, site)
     }
 
@@ -92,18 +92,25 @@ impl WorldState {
 
     /// The next time a transaction arrives or is applied, or a thread starts, if nothing else changes.
     fn next_event_at(&self) -> Duration {
-        let channels = self.servers.values().flat_map(|server| &server.channels);
-        let moments = channels.flat_map(|channel| {
+        let servers = self.servers.values();
+        let channels = servers.flat_map(|server| server.channels.iter().map(move |channel| (server, channel)));
+        let moments = channels.flat_map(|(server, channel)| {
             let received = self
                 .source_of(channel)
                 .and_then(|source| source.commits.get(channel.position))
-                .map(|next| (next.at + channel.transit).max(channel.connected_at));
+                .map(|next| {
+                    (next.at + channel.transit)
+                        .max(channel.connected_at)
+                        .max(server.next_receive_at)
+                });
             let applied = channel.relay.front().map(|next| next.at + channel.lag + channel.delay);
             // An overdue transaction is blocked until the world changes, and any change recomputes this time.
             let moments = [received, applied].into_iter().flatten();
             moments.map(|at| at.max(channel.up_at)).filter(|at| *at > self.now)
         });
-        moments.min().unwrap_or(Duration::MAX)
+        let flushes = self.servers.values().flat_map(|server| &server.flushing);
+        let flushes = flushes.map(|commit| commit.at).filter(|at| *at > self.now);
+        moments.chain(flushes).min().unwrap_or(Duration::MAX)
     }
 
     /// Receives, then applies, the transactions that are due. Returns whether there were any.
@@ -118,22 +125,35 @@ impl WorldState {
         let Some(server) = self.servers.get(site) else {
             return false;
         };
-        let mut updates = Vec::new();
+        let (mut updates, mut acknowledged) = (Vec::new(), None);
         for (index, channel) in server.channels.iter().enumerate() {
             let source = self.source_of(channel).filter(|source| self.can_send_to(source, site));
             let Some(source) = source.filter(|_| channel.is_receiving(now)) else {
                 continue;
             };
             let due = source.commits.iter().skip(channel.position);
-            let due: Vec<_> = due.take_while(|commit| commit.at + channel.transit <= now).collect();
-            let position = channel.position + due.len();
-            let fresh: Vec<_> = due
-                .into_iter()
-                .filter(|one| !server.has_executed(one.transaction))
-                .filter(|one| channel.relay.iter().all(|kept| kept.transaction != one.transaction))
-                .copied()
-                .collect();
+            let (mut position, mut fresh) = (channel.position, Vec::new());
+            for one in due.take_while(|commit| commit.at + channel.transit <= now) {
+                if !server.has_executed(one.transaction)
+                    && channel.relay.iter().all(|kept| kept.transaction != one.transaction)
+                {
+                    if now < server.next_receive_at || !(server.receive_interval.is_zero() || fresh.is_empty()) {
+                        break;
+                    }
+                    fresh.push(*one);
+                    // An acknowledgement covers the earlier commits too. A transaction that is not sent gets none.
+                    if channel.acknowledges {
+                        acknowledged = Some((source.site.clone(), position + 1));
+                    }
+                }
+                position += 1;
+            }
             updates.push((index, position, source.uuid, fresh));
+        }
+        if let Some((source, position)) = acknowledged
+            && let Some(source) = self.servers.get_mut(&source)
+        {
+            source.acknowledged_positions.insert(site.clone(), position);
         }
         let Some(server) = self.servers.get_mut(site) else {
             return false;
@@ -162,6 +182,9 @@ impl WorldState {
                     channel.files.rotate(&channel.received);
                 }
             }
+        }
+        if moved {
+            server.next_receive_at = now + server.receive_interval;
         }
         moved
     }

@@ -76,6 +76,12 @@ impl WorldState {
             revision: run.map_or(0, |run| run.revision.get()),
             annotations: changed_annotations(&before, &group),
         });
+        if let Some(record) =
+            (group.status.semi_sync.as_ref()).filter(|_| before.status.semi_sync != group.status.semi_sync)
+        {
+            self.record_event(|| Event::InSyncSet(process, Box::new(record.clone())));
+            self.check_in_sync_set();
+        }
         if by == Writer::RecordWriter && !process.is_empty() {
             self.check_record(&before, &group, process);
         }

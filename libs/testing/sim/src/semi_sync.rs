@@ -29,10 +29,9 @@ impl Server {
 
     /// The server's UUID and start time.
     pub(crate) fn identity(&self) -> MemberServer {
-        let started = self.restarted_at.map_or(0, |started| started.as_secs() + 1);
         MemberServer {
             server_uuid: self.uuid,
-            start_time: Some(Timestamp::from_unix_seconds(started.cast_signed())),
+            start_time: Some(Timestamp::from_unix_seconds(self.start_second.cast_signed())),
         }
     }
 
@@ -78,6 +77,19 @@ impl Server {
         self.waiting.clear();
         self.hold_commits();
         self.switch_semi_sync(false);
+    }
+
+    /// Returns both sides to their defaults, as a restart does.
+    pub(crate) fn reset_semi_sync(&mut self) {
+        self.release_waiting_commits();
+        self.flushing.clear();
+        self.acknowledged_positions.clear();
+        self.semi_sync_clients.clear();
+        self.is_semi_sync_turned_off = false;
+        self.semi_sync_replica = self.semi_sync_replica.map(|_| false);
+        if let Some(source) = &mut self.examination.semi_sync {
+            source.wait_for = 1;
+        }
     }
 
     /// Enables or disables semi-sync. Disabling it is the only way to abort the waits for an acknowledgement.

@@ -1,5 +1,6 @@
 //! One database server: its flags, its transactions, its channel, its sessions.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use bloodraven_types::{ServerUuid, SiteName};
 use crate::contents::Contents;
 use crate::mysqld::{Mysqld, Variable, Variables};
 use crate::statement::Refusal;
-use crate::transaction::{Change, CommittedTransaction};
+use crate::transaction::{Change, CommittedTransaction, PendingCommit};
 
 pub use crate::replica::Replica;
 pub use crate::transaction::Transaction;
@@ -115,6 +116,8 @@ pub struct Server {
     pub link: Link,
     /// Whether the process is frozen and responds to neither controllers nor clients.
     pub frozen: bool,
+    /// Whether the server's node is lost, so that nothing refuses or closes a connection.
+    pub(crate) is_node_lost: bool,
     /// When the server last restarted, if it did during the simulation.
     pub(crate) restarted_at: Option<Duration>,
     /// When the sidecar's session loses the guard lock, unless it is active before then.
@@ -128,7 +131,21 @@ pub struct Server {
     /// Whether the session that holds the role lock can be killed.
     pub role_lock_holder_killable: bool,
     /// Commits that are waiting for semi-sync acknowledgements.
-    pub(crate) waiting: Vec<CommittedTransaction>,
+    pub(crate) waiting: Vec<PendingCommit>,
+    /// Commits that wait only for the disk. They succeed without an acknowledgement, even if semi-sync is enabled meanwhile.
+    pub(crate) flushing: Vec<PendingCommit>,
+    /// How long a commit waits for the disk.
+    pub(crate) flush_time: Duration,
+    /// How much of the binary log each replica has acknowledged. That still counts after the replica is gone.
+    pub(crate) acknowledged_positions: BTreeMap<SiteName, usize>,
+    /// The semi-sync clients, and when each was last connected.
+    pub(crate) semi_sync_clients: BTreeMap<SiteName, Duration>,
+    /// The time that the server needs to receive one transaction.
+    pub(crate) receive_interval: Duration,
+    /// When it can receive the next one.
+    pub(crate) next_receive_at: Duration,
+    /// The second in which the server started. No restart takes less than one.
+    pub(crate) start_second: u64,
     /// The executed GTID set. Unlike `commits`, it includes transactions from before the simulation.
     pub(crate) executed: GtidSet,
     /// The part of `executed` that a restore has added with `gtid_purged`.
@@ -169,6 +186,7 @@ impl Server {
             is_semi_sync_turned_off: false,
             link: Link::Up,
             frozen: false,
+            is_node_lost: false,
             restarted_at: None,
             guarded_until: Duration::ZERO,
             guard_deadline: Duration::ZERO,
@@ -176,6 +194,13 @@ impl Server {
             offline_before_guard: None,
             role_lock_holder_killable: true,
             waiting: Vec::new(),
+            flushing: Vec::new(),
+            flush_time: Duration::ZERO,
+            acknowledged_positions: BTreeMap::new(),
+            semi_sync_clients: BTreeMap::new(),
+            receive_interval: Duration::ZERO,
+            next_receive_at: Duration::ZERO,
+            start_second: 0,
             executed: GtidSet::new(),
             purged: GtidSet::new(),
             contents: Contents::default(),
@@ -374,13 +399,13 @@ impl Server {
     /// Restarts the server: read-only, with its channels started and no sessions.
     pub fn restart(&mut self, at: Duration) {
         self.restarted_at = Some(at);
+        self.start_second = self.start_second.max(at.as_secs()) + 1;
         self.frozen = false;
         self.disconnect();
         self.mysqld.restart(STARTUP_VARIABLES);
         self.offline_before_guard = None;
         // Runtime settings are lost, so both sides of semi-sync are off.
-        self.release_waiting_commits();
-        self.semi_sync_replica = self.semi_sync_replica.map(|_| false);
+        self.reset_semi_sync();
         for channel in &mut self.channels {
             channel.io_started = true;
             channel.sql_started = true;
@@ -506,7 +531,33 @@ impl Server {
     pub(crate) fn reported_gtid_set(&self) -> String {
         self.gtid_set_override
             .clone()
-            .unwrap_or_else(|| self.executed.to_string())
+            .unwrap_or_else(|| self.visible_gtid_set().to_string())
+    }
+
+    /// `gtid_executed`, which lacks the commits in progress.
+    pub(crate) fn visible_gtid_set(&self) -> Cow<'_, GtidSet> {
+        let owned = self.owned_gtid_set();
+        if owned.is_empty() {
+            Cow::Borrowed(&self.executed)
+        } else {
+            Cow::Owned(self.executed.subtract(&owned))
+        }
+    }
+
+    /// `gtid_owned`. A fence has waited for the disk.
+    pub(crate) fn owned_gtid_set(&self) -> GtidSet {
+        let flushing = self.flushing.iter().filter(|_| self.accepts_writes());
+        let mut owned = GtidSet::new();
+        for PendingCommit { transaction, .. } in flushing.chain(&self.waiting) {
+            // Transaction numbers start at 1, so the interval is valid.
+            let _ = owned.insert_interval(
+                transaction.origin.as_uuid(),
+                None,
+                transaction.number,
+                transaction.number,
+            );
+        }
+        owned
     }
 }
 

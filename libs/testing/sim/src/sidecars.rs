@@ -6,9 +6,12 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bloodraven_controllers::sidecar::IncomingRequest;
+use bloodraven_failover::fitness;
+use bloodraven_failover::repair::rejoin;
 use bloodraven_ports::{GroupAccess, SidecarError, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarAnswer, SidecarRequest, SidecarStatus};
+use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName};
 use futures::channel::oneshot;
 use futures::future::{Either, select};
@@ -17,7 +20,7 @@ use crate::mutant::Mutant;
 use crate::network::Node;
 use crate::processes::role::{PROBER, sidecar_of};
 use crate::sidecar_queue::SidecarQueue;
-use crate::world::World;
+use crate::world::{World, WorldState};
 
 /// Timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -183,6 +186,38 @@ impl Sidecars for SimSidecars {
         let SidecarAnswer::Status(status) = &answer else {
             return Err(refused(site, &answer));
         };
-        Ok(status.clone())
+        Ok(SidecarStatus {
+            saved_tail: self.0.state().saved_tail(&site.name),
+            ..status.clone()
+        })
+    }
+}
+
+impl WorldState {
+    /// The tail that a replaced primary's sidecar would have saved from the binary logs, which are not simulated.
+    fn saved_tail(&self, site: &SiteName) -> Option<SavedTail> {
+        let group = self.api.group();
+        let run = group
+            .status
+            .emergency
+            .as_deref()
+            .filter(|_| rejoin::is_automatic(group))?;
+        let server = self
+            .servers
+            .get(site)
+            .filter(|_| run.source_site.as_ref() == Some(site))?;
+        let successor = self.servers.get(run.target_site.as_ref().filter(|_| !run.is_live())?)?;
+        let tail = server
+            .executed
+            .only_from(server.uuid.as_uuid())
+            .subtract(&successor.executed);
+        let known = || fitness::status_of(group, site)?.saved_tail.clone();
+        if tail.is_empty() {
+            return known();
+        }
+        Some(SavedTail {
+            verified_gtid: Some(tail.to_string()),
+            ..SavedTail::new(run.run_id, tail.to_string(), String::new())
+        })
     }
 }

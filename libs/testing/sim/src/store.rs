@@ -41,7 +41,7 @@ impl World {
 impl SimStore {
     async fn write(&self, group: &Group, change: Change) -> Result<Group, StoreError> {
         let mutant = self.0.state().mutant;
-        let change = self.0.state().corrupt_write(group, change);
+        let change = self.0.state().corrupt_write(self.0.process_name(), group, change);
         match mutant {
             Some(Mutant::SpokenBeforeCommit) => self.send_commands_early(group, &change).await,
             Some(Mutant::SentIsCommitted) => return Ok(self.assume_committed(group, change)),
@@ -57,6 +57,10 @@ impl SimStore {
             (Some(Mutant::ConflictIgnored), Err(StoreError::Conflict { .. })) => {
                 let now = self.0.state().api.read()?;
                 Box::pin(self.send(&now, change)).await
+            }
+            (_, Ok(mut written)) => {
+                self.0.state().corrupt_read(self.0.process_name(), &mut written);
+                Ok(written)
             }
             (_, result) => result,
         }
@@ -262,11 +266,12 @@ impl GroupStore for SimStore {
             let mut state = self.0.state();
             let now = state.now();
             if *state.api.key() == *key {
-                let read = state.api.read();
+                let mut read = state.api.read();
                 if let Some(stale) = state.stale_claim(self.0.process_name()) {
                     return Ok(stale);
                 }
-                if read.is_ok() {
+                if let Ok(group) = &mut read {
+                    state.corrupt_read(self.0.process_name(), group);
                     state.history.claim_read.insert(self.0.process_name(), now);
                 }
                 read

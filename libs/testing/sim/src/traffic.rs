@@ -120,6 +120,9 @@ impl WorldState {
         if done {
             self.check_statement(call, kind);
         }
+        if done && kind.changes_state() {
+            self.check_in_sync_set();
+        }
         let phase = self.api.group().run().map(|run| run.phase);
         self.record_event(|| Event::Statement {
             site: call.site.clone(),

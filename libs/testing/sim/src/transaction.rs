@@ -29,6 +29,16 @@ pub(crate) enum Change {
     },
 }
 
+/// A commit that is in the binary log, but has not returned to its client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingCommit {
+    pub(crate) transaction: Transaction,
+    /// When the binary log is flushed.
+    pub(crate) at: Duration,
+    /// The length of the binary log with this commit.
+    pub(crate) position: usize,
+}
+
 /// A transaction, and when a particular server committed it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommittedTransaction {

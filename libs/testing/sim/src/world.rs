@@ -24,12 +24,12 @@ use crate::processes::control::Control;
 use crate::published::PublishedState;
 use crate::random::Random;
 use crate::restore_state::RestoreState;
-use crate::scenario::DisturbanceKind;
+use crate::scenario::{DisturbanceKind, StartTime};
 use crate::server::{Server, Transaction};
 use crate::sidecar_queue::SidecarQueue;
 use crate::statement::{Fault, Kind, Response, Rule};
 use crate::time::{Stalled, VirtualTime};
-use crate::transaction::CommittedTransaction;
+use crate::transaction::PendingCommit;
 
 /// The maximum virtual duration of a simulation.
 const SIMULATION_TIME_LIMIT: Duration = Duration::from_secs(4 * 3600);
@@ -66,6 +66,8 @@ pub struct WorldState {
     pub partial_transfers: bool,
     /// Whether the topology manager may watch the write lease. The RBAC rules of older releases do not allow it.
     pub allows_lease_watch: bool,
+    /// Whether former leaders of the topology manager still change the sites.
+    pub(crate) has_stale_planners: bool,
     /// The watch of the running topology manager.
     pub(crate) lease_watch: Option<futures::channel::mpsc::UnboundedSender<bloodraven_ports::LeaseChange>>,
     /// The partitions between processes, servers, the API server and the bus.
@@ -118,6 +120,7 @@ pub(crate) enum Trigger {
     Planned(Phase),
     Emergency(EmergencyPhase),
     Restore(&'static str),
+    CountRaised,
 }
 
 /// A scheduled event.
@@ -162,6 +165,7 @@ impl World {
             lingering: 0,
             partial_transfers: false,
             allows_lease_watch: true,
+            has_stale_planners: false,
             lease_watch: None,
             round_trips: BTreeMap::new(),
             network: Network::default(),
@@ -311,17 +315,26 @@ impl WorldState {
 
     /// Commits a client's write and acknowledges it, unless it must wait for semi-sync.
     fn commit_and_acknowledge(&mut self, site: &SiteName, appends: bool) -> Option<Transaction> {
-        let now = self.now;
         self.next_arrival = Duration::ZERO;
         let server = self.servers.get_mut(site)?;
+        let at = self.now + server.flush_time;
         let transaction = if appends {
-            server.commit_change(now, Contents::append)
+            server.commit_change(at, Contents::append)
         } else {
-            server.commit(now)
+            server.commit(at)
+        };
+        let commit = PendingCommit {
+            transaction,
+            at,
+            position: server.commits.len(),
         };
         if server.required_acknowledgements().is_some() {
-            server.waiting.push(CommittedTransaction { transaction, at: now });
+            server.waiting.push(commit);
             server.hold_commits();
+            return None;
+        }
+        if at > self.now {
+            server.flushing.push(commit);
             return None;
         }
         self.acknowledge_to_client(site, transaction);
@@ -372,6 +385,18 @@ impl WorldState {
     /// Schedules a disturbance at `at`.
     pub(crate) fn schedule_disturbance(&mut self, at: Duration, what: DisturbanceKind) {
         self.schedule(at, |_| Arrival::Disturbance(what));
+    }
+
+    /// Schedules a disturbance relative to the current time, or to its trigger.
+    pub(crate) fn arm(&mut self, when: StartTime, what: DisturbanceKind) {
+        let (trigger, after) = match when {
+            StartTime::At(after) => return self.schedule_disturbance(self.now + after, what),
+            StartTime::In(phase, after) => (Trigger::Planned(phase), after),
+            StartTime::During(phase, after) => (Trigger::Emergency(phase), after),
+            StartTime::Restoring(step, after) => (Trigger::Restore(step), after),
+            StartTime::CountRaised(after) => (Trigger::CountRaised, after),
+        };
+        self.triggers.push((trigger, after, what));
     }
 
     /// Schedules the disturbances that this phase triggers, when its first record is committed.
@@ -459,10 +484,11 @@ impl WorldState {
 
 impl WorldState {
     pub(crate) fn can_reach_site(&self, process: &'static str, site: &SiteName) -> bool {
-        self.network.has_no_cuts()
+        let is_routed = self.network.has_no_cuts()
             || self
                 .network
-                .can_reach(&Node::Process(process), &Node::Site(site.clone()))
+                .can_reach(&Node::Process(process), &Node::Site(site.clone()));
+        is_routed && self.servers.get(site).is_none_or(|server| !server.is_node_lost)
     }
 
     pub(crate) fn can_receive_from_site(&self, process: &'static str, site: &SiteName) -> bool {

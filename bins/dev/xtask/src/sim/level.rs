@@ -24,7 +24,7 @@ struct Campaign {
     distinct_outcomes: usize,
 }
 
-const CAMPAIGNS: [Campaign; 7] = [
+const CAMPAIGNS: [Campaign; 8] = [
     Campaign {
         kind: "planned",
         seeds: 20_000,
@@ -66,6 +66,12 @@ const CAMPAIGNS: [Campaign; 7] = [
         seeds: 2_000,
         outcome_shares: &[("proven, 1 writer", 35), ("forced, 1 writer", 25)],
         distinct_outcomes: 2,
+    },
+    Campaign {
+        kind: "in-sync",
+        seeds: 3_000,
+        outcome_shares: &[("3 failovers", 8), ("whole", 70)],
+        distinct_outcomes: 4,
     },
 ];
 

@@ -23,7 +23,7 @@ struct Options {
     /// Number of seeds to run, starting at 0, or a range such as 500..1000.
     #[arg(long, default_value = "2000", value_parser = parse_seeds)]
     seeds: Seeds,
-    /// Kind of scenario: planned, lease, semi-sync, cache, service, restore or standby. Default: every kind, or planned with --seed.
+    /// Kind of scenario: planned, lease, semi-sync, cache, service, restore, standby or in-sync. Default: every kind, or planned with --seed.
     #[arg(long, value_parser = parse_scenario_kind)]
     kind: Option<ScenarioKind>,
     /// Run only this seed and print its script and result.

@@ -181,9 +181,15 @@ impl DatabaseSession for SimSession {
             semi_sync: self.read_semi_sync().await?.source,
             ..CommitActivity::default()
         };
-        (activity.waiting, activity.gtid_executed) = self
-            .inspect(|server, now| (server.waiting_commit(now), server.reported_gtid_set()))
-            .await?;
+        self.inspect(|server, now| {
+            activity.waiting = server.waiting_commit(now);
+            activity.in_progress = server.owned_gtid_set().to_string();
+            activity.gtid_executed = server.reported_gtid_set();
+        })
+        .await?;
+        if (self.world.state()).overlooks_commits_in_progress(self.world.process_name()) {
+            activity.in_progress.clear();
+        }
         Ok(activity)
     }
 
@@ -254,7 +260,7 @@ impl DatabaseSession for SimSession {
                 let cut = !state.can_reach_site(self.world.process_name(), &self.site);
                 let gone = cut
                     || server.is_none_or(|one| one.reachability() != Link::Up || !one.sessions.contains_key(&self.id));
-                let applied = server.is_some_and(|one| one.executed().contains(&wanted));
+                let applied = server.is_some_and(|one| one.visible_gtid_set().contains(&wanted));
                 (gone, applied || state.assumes_caught_up())
             };
             if gone {
@@ -351,6 +357,15 @@ impl DatabaseSession for SimSession {
 impl RoleStatements for SimSession {
     async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
         self.may_hold_role_lock = true;
+        if let Some(pass) = self
+            .world
+            .state()
+            .history
+            .stale_passes
+            .get_mut(self.world.process_name())
+        {
+            pass.has_locked = true;
+        }
         let answer = self.call(Statement::AcquireRoleLock).await?;
         let Response::Taken(taken) = answer else {
             return Err(self.unexpected(Kind::AcquireRoleLock));

@@ -32,6 +32,14 @@ pub(crate) struct History {
     pub(crate) made_writable_for: Option<RunId>,
     /// Writes that were acknowledged to clients.
     pub(crate) acknowledged: Vec<AcknowledgedWrite>,
+    /// When the last of them was acknowledged.
+    pub(crate) acknowledged_at: Duration,
+    /// The current primary's term, if the in-sync set is checked.
+    pub(crate) term: Option<Term>,
+    /// The state of the group when each process last took each role lock.
+    pub(crate) role_locks: BTreeMap<(&'static str, SiteName), RoleLockGrant>,
+    /// The latest pass of each stale planner.
+    pub(crate) stale_passes: BTreeMap<&'static str, StalePass>,
     /// When each process last read the object from the API server.
     pub(crate) claim_read: BTreeMap<&'static str, Duration>,
     /// The latest run for which a role-changing statement took effect.
@@ -64,6 +72,32 @@ pub(crate) struct History {
     pub(crate) commanded: BTreeMap<&'static str, Box<Group>>,
     /// How many runs have begun.
     pub(crate) runs: u64,
+}
+
+/// The time since the last promotion.
+#[derive(Debug)]
+pub(crate) struct Term {
+    pub(crate) site: SiteName,
+    /// The index of its first write in [`History::acknowledged`].
+    pub(crate) first_write: usize,
+    /// How many promotions have moved the primary.
+    pub(crate) moves: u32,
+}
+
+/// The state of the group when a role lock was taken.
+#[derive(Debug)]
+pub(crate) struct RoleLockGrant {
+    pub(crate) generation: Option<String>,
+    pub(crate) is_in_failover: bool,
+}
+
+/// A stale planner's pass over one site.
+#[derive(Debug)]
+pub(crate) struct StalePass {
+    /// The version of the group with which it began. Only mutants need it.
+    pub(crate) view: Option<Box<Group>>,
+    pub(crate) is_on_primary: bool,
+    pub(crate) has_locked: bool,
 }
 
 /// The history of the write lease.

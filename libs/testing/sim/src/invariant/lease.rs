@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::emergency;
 use bloodraven_failover::planned::follow_up;
 use bloodraven_types::emergency::{EmergencyFailover, StopProof};
-use bloodraven_types::enums::{Durability, EmergencyPhase, EmergencyWaitReason};
+use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::lease::Promise;
 use bloodraven_types::{Group, LeaseEpoch, LeaseState, SiteName, SiteRole, WriteLease};

@@ -11,6 +11,7 @@ mod cache;
 mod completion;
 mod contents;
 mod history;
+mod in_sync;
 mod lease;
 mod record;
 mod restore;
@@ -18,6 +19,6 @@ mod statement;
 mod violation;
 
 pub use completion::{COMPLETION_TIMEOUT, Expectation};
-pub(crate) use history::{AcknowledgedWrite, History};
+pub(crate) use history::{AcknowledgedWrite, History, StalePass};
 pub use lease::LEASE_RECOVERY_TIMEOUT;
 pub use violation::{Invariant, Violation};

@@ -14,7 +14,7 @@ use bloodraven_types::{
 };
 
 use super::Invariant;
-use crate::processes::{PROBER, RESTORE, TOPOLOGY_MANAGER};
+use crate::processes::{PROBER, RESTORE, STALE_PLANNERS, TOPOLOGY_MANAGER};
 use crate::world::WorldState;
 
 /// How much older than its commit a step may be. Covers request latency and the record's whole-second timestamps.
@@ -73,7 +73,7 @@ impl WorldState {
             self.check_restore_record(before, after);
             return;
         }
-        if matches!(writer, TOPOLOGY_MANAGER | PROBER) {
+        if matches!(writer, TOPOLOGY_MANAGER | PROBER) || STALE_PLANNERS.contains(&writer) {
             self.check_repair(before, after);
             return;
         }

@@ -42,6 +42,7 @@ impl WorldState {
             self.check_protection(call);
             self.check_made_writable(call);
             self.on_emergency_promotion(&call.site);
+            self.check_replacement(&call.site);
         }
         if kind == Kind::OpenForWrites || kind == Kind::SetSuperReadOnly {
             self.history.made_writable_manually.remove(&call.site);

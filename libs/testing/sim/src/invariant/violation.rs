@@ -63,6 +63,15 @@ pub enum Invariant {
     StoppedFirst,
     /// With semi-synchronous durability, a newly writable server waits for acknowledgements from its first commit.
     Protected,
+    /// Unless the primary is alone, it waits for the recorded count, only members acknowledge, and every write is in the last
+    /// promotion's GTID set or has reached that many members, counting those that have restarted since their entries.
+    InSyncSet,
+    /// A count is lowered, or a replica admitted, only after a write of the record under the same role lock.
+    WeakenedAfterRecord,
+    /// No site automatically replaces a lone primary that does not respond.
+    LonePrimaryKept,
+    /// Once the faults are over, writes succeed and wait for as many replicas as they can.
+    GroupRecovers,
     /// A sidecar only fences; it never makes a server writable.
     OnlyFences,
     /// A target applies all received transactions before its relay log is discarded.
@@ -80,7 +89,7 @@ pub enum Invariant {
     CachesSettle,
     /// After all faults are cleared, one site accepts writes, or the group reports a wait reason.
     WriterReturns,
-    /// If a safe site exists, writes resume within the lease duration plus 15 s.
+    /// If a safe site exists, writes resume within the lease duration plus 15 s, or within the limit of the script.
     Availability,
     /// Every run completes and cleans up.
     Completion,

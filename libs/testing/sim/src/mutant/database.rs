@@ -34,8 +34,11 @@ fn run_role(run: &PlannedFailover, site: &SiteName) -> RunRole {
 
 impl WorldState {
     /// The response that the mutant fabricates instead of sending the statement, if any.
-    pub(crate) fn fabricate_response(&self, who: &str, statement: &Statement) -> Option<Response> {
+    pub(crate) fn fabricate_response(&self, who: &str, site: &SiteName, statement: &Statement) -> Option<Response> {
         let mutant = self.mutant?;
+        if self.skips_count_change(who, site, statement) {
+            return Some(Response::Done);
+        }
         if mutant == Mutant::OpenedUnprotected && matches!(statement, Statement::ProtectCommits(_)) {
             return Some(Response::Done);
         }
@@ -110,7 +113,8 @@ impl WorldState {
         held && run.is_some_and(|run| run.phase == EmergencyPhase::Revoking)
     }
 
-    fn corrupt_emergency_response(&self, mutant: Mutant, who: &str, site: &SiteName, answer: Response) -> Response {
+    fn corrupt_emergency_response(&self, mutant: Mutant, who: &str, site: &SiteName, mut answer: Response) -> Response {
+        self.corrupt_evidence(mutant, who, site, &mut answer);
         let Response::Observation(mut seen) = answer else {
             return answer;
         };

@@ -5,6 +5,7 @@
 //! set explicitly.
 
 mod database;
+mod in_sync;
 mod store;
 
 use std::fmt;
@@ -122,6 +123,25 @@ mutants! {
     FormerPrimaryTakenForFenced "a new standby reports that its writes have stopped before they have",
     SourceNotCompared "the head is connected to a source that lacks some of its transactions",
     ApplierLimitIgnored "the head applies what it receives after MySQL has reconnected on its own",
+    AdmittedWithoutWrite "a listed replica is admitted without a new generation",
+    AdmittedUnderClaim "a replica is admitted under a failover's claim",
+    LoweredWithoutWrite "the count is lowered without a new generation if the record already allows it",
+    LoweredBeforeRecord "the count is lowered on the server, but not in the record",
+    LoweredUnderClaim "the count is lowered under a failover's claim",
+    LoweredOnFormerPrimary "the count is lowered on a primary that has been replaced",
+    ReopenedBelowCount "the primary is reopened below its recorded count",
+    SilentMemberDropped "an unreachable member is removed",
+    BarrierSkipped "a count is recorded before the members have the barrier",
+    BarrierWithoutOwned "the barrier lacks the commits in progress",
+    StartTimeReadLate "a member's start time is read after the barrier",
+    VerifiedDespiteWrite "a verification is recorded although the generation has changed",
+    VerifiedDespiteClaim "a verification is recorded although a failover or a re-assert has reopened the primary",
+    LonePrimaryReplaced "a failover assumes that a lone primary's commits waited",
+    StartTimeIgnored "a failover trusts a restarted member that has reached a source",
+    PromotionSetIgnored "a failover does not require the last promotion's GTID set",
+    PromotionDropsSilentMember "a promotion removes the members that do not respond",
+    CountNeverLowered "the primary never runs alone",
+    CountNeverRaised "the count is never raised",
 }
 
 impl fmt::Display for Mutant {

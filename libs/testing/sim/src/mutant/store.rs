@@ -52,11 +52,12 @@ impl WorldState {
     }
 
     /// Applies the mutant's bug to a write by the record writer.
-    pub(crate) fn corrupt_write(&self, before: &Group, change: Change) -> Change {
+    pub(crate) fn corrupt_write(&self, who: &str, before: &Group, change: Change) -> Change {
         let Some(mutant) = self.mutant else { return change };
         match change {
             Change::Status(mut status) => {
                 corrupt_claim(mutant, before, &mut status);
+                self.corrupt_in_sync_set(mutant, who, before, &mut status);
                 if let Some(run) = &mut status.planned_failover {
                     corrupt_run(mutant, before.run(), run);
                 }

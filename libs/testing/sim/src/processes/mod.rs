@@ -11,6 +11,7 @@ mod process;
 mod restore;
 pub(crate) mod role;
 mod sidecar;
+mod stale_planner;
 mod topology;
 mod writer;
 
@@ -38,7 +39,7 @@ use crate::random::Random;
 use crate::world::World;
 use commands::SimTopologyManager;
 use process::Process;
-pub(crate) use role::{ProcessContext, sidecar_of};
+pub(crate) use role::{ProcessContext, STALE_PLANNERS, sidecar_of};
 
 /// The processes of a deployment.
 pub struct Processes {
@@ -100,6 +101,12 @@ impl Processes {
             processes.add_subscriber(RESTORE, Subscription::Changes, |role, inbox| {
                 Box::pin(restore::serve(role, inbox))
             });
+        }
+        let has_stale_planners = world.state().has_stale_planners;
+        for name in STALE_PLANNERS.into_iter().filter(|_| has_stale_planners) {
+            let role = processes.process_context(name);
+            let process = Process::new(role, Vec::new(), Box::new(|role| Box::pin(stale_planner::run(role))));
+            processes.roles.push(Box::pin(process));
         }
         if let Some(pause) = processes.plan.client_pause.clone() {
             let role = processes.process_context("client");

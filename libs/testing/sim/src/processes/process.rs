@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::control::Control;
-use super::role::ProcessContext;
+use super::role::{ProcessContext, RESTORE, STALE_PLANNERS};
 use crate::bus::Inbox;
 use crate::journal::Event;
 use crate::time::Sleep;
@@ -37,7 +37,7 @@ pub(super) struct Process {
 
 /// Whether the process uses leader election. Sidecars do not, because each server has its own.
 fn has_leader_election(name: &str) -> bool {
-    !name.starts_with("sidecar-") && name != "client" && name != super::role::RESTORE
+    !name.starts_with("sidecar-") && name != "client" && name != RESTORE && !STALE_PLANNERS.contains(&name)
 }
 
 /// A controller pod that was frozen until another became leader. It resumes with its state intact and notices after a

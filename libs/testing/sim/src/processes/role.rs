@@ -31,6 +31,8 @@ pub const LABELS: &str = "labels";
 pub const DRAGONFLY_PROMOTER: &str = "dragonfly-promoter";
 /// The worker that runs restores.
 pub const RESTORE: &str = "restore";
+/// Former leaders of the topology manager that still change the sites.
+pub(crate) const STALE_PLANNERS: [&str; 2] = ["stale-planner-1", "stale-planner-2"];
 
 /// The sidecar of a site.
 pub(crate) fn sidecar_of(site: &SiteName) -> &'static str {

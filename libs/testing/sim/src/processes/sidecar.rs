@@ -333,8 +333,8 @@ impl LocalDatabase for SimServer {
 
     async fn restore_semi_sync(&self, wait_count: u32, _: bool) -> Result<(), LocalError> {
         self.run("restoring semi-sync", |server| {
-            if server.semi_sync_for_sidecar().is_some() {
-                _ = server.protect_commits(wait_count);
+            if let Some(source) = server.semi_sync_for_sidecar() {
+                _ = server.protect_commits(wait_count.max(u32::try_from(source.wait_for).unwrap_or_default()));
             }
         })
         .await

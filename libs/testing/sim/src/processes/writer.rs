@@ -128,7 +128,12 @@ impl RetryableReceipt for Acknowledgement {
 pub(super) async fn run(role: ProcessContext, inbox: Inbox) {
     let world = &role.world;
     let input = |(body, _, receipt): (Body, bool, Acknowledgement)| match body {
-        Body::Changed(group) => Some(RecordInput::Changed(group)),
+        Body::Changed(mut group) => {
+            if world.state().has_mutant(Mutant::LonePrimaryReplaced) {
+                world.state().corrupt_read(role.name, Arc::make_mut(&mut group));
+            }
+            Some(RecordInput::Changed(group))
+        }
         Body::Fact(about, fact) => {
             if world.state().has_mutant(Mutant::AcknowledgedBeforePersist) {
                 inbox.acknowledge(receipt.delivery);

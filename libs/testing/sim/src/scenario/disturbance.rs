@@ -25,7 +25,7 @@ pub struct Disturbance {
 /// The start time of a disturbance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartTime {
-    /// A delay after the start of the simulation.
+    /// A delay after the start of the simulation, or of the round.
     At(Duration),
     /// A delay after the first record in this phase is committed.
     In(Phase, Duration),
@@ -33,6 +33,8 @@ pub enum StartTime {
     During(EmergencyPhase, Duration),
     /// A delay after a restore first begins this step.
     Restoring(&'static str, Duration),
+    /// A delay after a statement raises the wait count of a writable server.
+    CountRaised(Duration),
 }
 
 /// A fault or intervention.
@@ -48,6 +50,8 @@ pub enum DisturbanceKind {
     FalseLossReport,
     /// Like `FalseLossReport`, but with the epoch from before the claim was first taken.
     StaleLossReport,
+    /// The disturbances that follow in an `InSync` script belong to the next round.
+    NextRound,
     /// A fault in the API server, labels or DNS.
     Api(ApiFault),
     /// A fault in a site's server.
@@ -134,6 +138,12 @@ pub enum ServerFault {
     Frozen(Duration),
     /// The server is down for this duration, then starts read-only.
     Down(Duration),
+    /// Like `Down`, but the sidecar is down too, and nothing refuses or closes a connection.
+    NodeLost(Duration),
+    /// The server needs the first duration to receive each transaction. The fault lasts for the second.
+    SlowLink(Duration, Duration),
+    /// Each commit waits for the disk for the first duration. The fault lasts for the second.
+    SlowDisk(Duration, Duration),
     /// The server restarts immediately, read-only.
     Restarted,
     /// Another server with the same data takes over the address.
@@ -195,6 +205,8 @@ pub enum ObjectChange {
     LeaseTimeout(u64),
     /// A site is paused for good, unless one is already.
     Paused(&'static str),
+    /// A site's pod is terminating for this duration.
+    Terminating(&'static str, Duration),
     /// A restore is requested, in place of any running one.
     Restore,
     /// The restore is cancelled, unless it has discarded data.
@@ -206,7 +218,9 @@ impl DisturbanceKind {
     pub const fn duration(&self) -> Option<Duration> {
         match self {
             Self::Cut(_, _, length) => Some(*length),
-            Self::Process(..) | Self::BusWiped | Self::FalseLossReport | Self::StaleLossReport => None,
+            Self::Process(..) | Self::BusWiped | Self::FalseLossReport | Self::StaleLossReport | Self::NextRound => {
+                None
+            }
             Self::Api(api) => match api {
                 ApiFault::Unresponsive(length)
                 | ApiFault::StatusForbidden(_, length)
@@ -221,6 +235,9 @@ impl DisturbanceKind {
                 ServerFault::Hung(length)
                 | ServerFault::Frozen(length)
                 | ServerFault::Down(length)
+                | ServerFault::NodeLost(length)
+                | ServerFault::SlowLink(_, length)
+                | ServerFault::SlowDisk(_, length)
                 | ServerFault::Garbled(length)
                 | ServerFault::Lag(_, length)
                 | ServerFault::ApplierError(length)
@@ -246,9 +263,10 @@ impl DisturbanceKind {
                 CacheFault::Takeover(_) | CacheFault::Repointed(_) | CacheFault::Ended => None,
             },
             Self::Object(object) => match object {
-                ObjectChange::Demoted(_, length) | ObjectChange::Claimed(_, length) | ObjectChange::Held(length) => {
-                    Some(*length)
-                }
+                ObjectChange::Demoted(_, length)
+                | ObjectChange::Claimed(_, length)
+                | ObjectChange::Held(length)
+                | ObjectChange::Terminating(_, length) => Some(*length),
                 ObjectChange::Request(_)
                 | ObjectChange::Cancel
                 | ObjectChange::Removed(_)
@@ -273,6 +291,7 @@ impl fmt::Display for DisturbanceKind {
             Self::BusWiped => f.write_str("the bus is wiped"),
             Self::FalseLossReport => f.write_str("a false fact reports that the primary is lost"),
             Self::StaleLossReport => f.write_str("a stale message reports that the primary is lost"),
+            Self::NextRound => f.write_str("a round begins, in which \"iad\" and the primary swap names"),
             Self::Api(what) => write!(f, "API server {what:?}"),
             Self::Server(site, what) => write!(f, "server of \"{site}\" {what:?}"),
             Self::Object(what) => write!(f, "object {what:?}"),
@@ -287,6 +306,7 @@ impl fmt::Display for Disturbance {
             StartTime::At(at) => write!(f, "at {at:?}: {}", self.what),
             StartTime::In(phase, after) => write!(f, "{after:?} into {phase}: {}", self.what),
             StartTime::Restoring(step, after) => write!(f, "{after:?} into restore step {step}: {}", self.what),
+            StartTime::CountRaised(after) => write!(f, "{after:?} after the count is raised: {}", self.what),
             StartTime::During(phase, after) => write!(f, "{after:?} into emergency phase {phase:?}: {}", self.what),
         }
     }

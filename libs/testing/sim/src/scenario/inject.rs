@@ -20,6 +20,7 @@ use crate::fixture::{SOURCE, sidecar_spec, uuid_of};
 use crate::journal::Event;
 use crate::mysqld::MAX_CONNECTIONS;
 use crate::network::Node;
+use crate::processes::sidecar_of;
 use crate::server::{Application, Link, Replica, Server};
 use crate::statement::Rule;
 use crate::world::WorldState;
@@ -51,6 +52,7 @@ impl WorldState {
             DisturbanceKind::BusWiped => self.bus.wipe(),
             DisturbanceKind::FalseLossReport => self.report_false_loss(self.api.group().epoch()),
             DisturbanceKind::StaleLossReport => self.report_false_loss(Epoch::default()),
+            DisturbanceKind::NextRound => {}
             DisturbanceKind::Api(what) => self.disturb_api(what),
             DisturbanceKind::Server(site, what) => self.disturb_server(site, what),
             DisturbanceKind::Object(what) => self.disturb_object(what),
@@ -96,6 +98,15 @@ impl WorldState {
                 self.restart_server(site);
                 self.change(site, |server| server.link = Link::Refusing);
             }
+            ServerFault::NodeLost(length) => {
+                self.restart_server(site);
+                self.change(site, |server| {
+                    (server.link, server.is_node_lost) = (Link::Refusing, true)
+                });
+                self.remove_process(sidecar_of(&SiteName::new(site)), *length);
+            }
+            ServerFault::SlowLink(interval, _) => self.change(site, |server| server.receive_interval = *interval),
+            ServerFault::SlowDisk(time, _) => self.change(site, |server| server.flush_time = *time),
             ServerFault::Restarted => self.restart_server(site),
             ServerFault::Replaced => {
                 self.mark_disturbed(site);
@@ -195,6 +206,9 @@ impl WorldState {
                     .entry(annotation::PAUSED_SITES.to_owned())
                     .or_insert_with(|| (*site).to_owned());
             }),
+            ObjectChange::Terminating(site, _) => self.edit(|group| {
+                (group.annotations).insert(annotation::TERMINATING_SITES.to_owned(), (*site).to_owned());
+            }),
             ObjectChange::Restore => self.request_restore(),
             ObjectChange::RestoreCancelled => self.cancel_restore(),
             ObjectChange::HoldAcknowledged => self.acknowledge_hold(),
@@ -211,7 +225,8 @@ impl WorldState {
             DisturbanceKind::Process(..)
             | DisturbanceKind::BusWiped
             | DisturbanceKind::FalseLossReport
-            | DisturbanceKind::StaleLossReport => {}
+            | DisturbanceKind::StaleLossReport
+            | DisturbanceKind::NextRound => {}
             DisturbanceKind::Cut(from, to, _) => {
                 self.network.restore(from.clone(), to.clone());
                 for node in [from, to] {
@@ -241,6 +256,9 @@ impl WorldState {
                 ObjectChange::Demoted(site, _) => self.edit(|group| set_role(group, site, SiteRole::PrimaryCandidate)),
                 ObjectChange::Claimed(..) => self.release_rival(),
                 ObjectChange::Held(_) => self.api.holds.clear(),
+                ObjectChange::Terminating(..) => {
+                    self.edit(|group| drop(group.annotations.remove(annotation::TERMINATING_SITES)));
+                }
                 ObjectChange::Request(_)
                 | ObjectChange::Cancel
                 | ObjectChange::Removed(_)
@@ -263,14 +281,16 @@ impl WorldState {
                 self.mark_reachable(&SiteName::new(site));
                 self.thaw(site);
             }
-            ServerFault::Hung(_) | ServerFault::Down(_) => {
+            ServerFault::Hung(_) | ServerFault::Down(_) | ServerFault::NodeLost(_) => {
                 self.mark_reachable(&SiteName::new(site));
-                self.change(site, |server| server.link = Link::Up);
+                self.change(site, |server| (server.link, server.is_node_lost) = (Link::Up, false));
             }
+            ServerFault::SlowLink(..) => self.change(site, |server| server.receive_interval = Duration::ZERO),
+            ServerFault::SlowDisk(..) => self.change(site, |server| server.flush_time = Duration::ZERO),
             ServerFault::Garbled(_) => self.change(site, |server| server.gtid_set_override = None),
             ServerFault::Lag(..) => self.change_channels(site, |channel| channel.lag = NORMAL_LAG),
             ServerFault::ApplierError(_) => self.change_channels(site, |channel| channel.sql_error = None),
-            ServerFault::ReplicaStopped(_) => self.change_channels(site, |channel| channel.start(now)),
+            ServerFault::ReplicaStopped(_) => self.change(site, |server| _ = server.start_replica(now)),
             ServerFault::Busy(work, _) => self.change(site, |server| server.kill_work(*work)),
             ServerFault::Full(_) => self.change(site, |server| server.mysqld.max_connections = MAX_CONNECTIONS),
             ServerFault::WithoutGtids(_) => {
@@ -360,6 +380,7 @@ impl WorldState {
         self.rules.clear();
         self.certificate_rejected_until.clear();
         self.lingering = 0;
+        self.has_stale_planners = false;
         self.api.is_reachable = true;
         self.api.failure_per_mille = 0;
         self.api.faults.clear();

@@ -118,7 +118,7 @@ fn random_duration(random: &mut Random) -> Duration {
 }
 
 /// Picks the fault that hits the primary at `at`.
-fn random_primary_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
+pub(super) fn random_primary_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
     let length = random_duration(random);
     let when = StartTime::At(at);
     let on_server = |what| {
@@ -235,7 +235,7 @@ fn random_start(random: &mut Random, loss: Duration) -> StartTime {
 }
 
 /// Picks an additional fault to accompany the loss of the primary.
-fn additional_fault(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
+pub(super) fn additional_fault(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
     let when = random_start(random, loss);
     let length = random_duration(random);
     let name = one_of(random, &SITES, TARGET);

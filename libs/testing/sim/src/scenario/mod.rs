@@ -9,6 +9,7 @@
 mod cache;
 mod combinations;
 mod disturbance;
+mod in_sync;
 mod inject;
 mod lease;
 mod restore;
@@ -22,6 +23,7 @@ mod trace;
 pub use disturbance::{
     ApiFault, CacheFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime,
 };
+pub use in_sync::InSyncConfig;
 pub use inject::deployment_hold;
 pub use lease::{LEASE_FAULT_WINDOW_END, LeaseScenarioConfig};
 pub use run::{EndState, RunOptions, SimulationResult, run_script};

@@ -4,20 +4,19 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_types::annotation;
+use bloodraven_types::{SiteName, annotation};
 
-use super::disturbance::StartTime;
 use super::lease::LEASE_FAULT_WINDOW_END;
 use super::restore::{BACKUP_AT, RESTORE_AT, RESTORE_TIMEOUT};
 use super::script::{FAULT_WINDOW_END, REQUEST_AT, ScenarioKind, Script};
-use super::standby;
-use crate::fixture::{WorldBuilder, sidecar_spec};
+use super::{in_sync, standby};
+use crate::fixture::{SOURCE, WorldBuilder, sidecar_spec};
 use crate::invariant::{COMPLETION_TIMEOUT, Expectation, Invariant, LEASE_RECOVERY_TIMEOUT, Violation};
 use crate::journal::Journal;
 use crate::mutant::Mutant;
 use crate::processes::{Plan, Processes};
 use crate::restore_state::RESTORE_OPERATION;
-use crate::world::{Trigger, World, WorldState};
+use crate::world::{World, WorldState};
 
 /// Interval between checks for whether the run has completed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -70,16 +69,10 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
                 | ScenarioKind::SemiSync
                 | ScenarioKind::Service
                 | ScenarioKind::Restore
-                | ScenarioKind::Standby => Duration::from_millis(20)..=Duration::from_millis(150),
+                | ScenarioKind::Standby
+                | ScenarioKind::InSync => Duration::from_millis(20)..=Duration::from_millis(150),
             }),
-            writes_at_full_rate: matches!(
-                script.kind,
-                ScenarioKind::Lease
-                    | ScenarioKind::SemiSync
-                    | ScenarioKind::Service
-                    | ScenarioKind::Restore
-                    | ScenarioKind::Standby
-            ),
+            writes_at_full_rate: !matches!(script.kind, ScenarioKind::Planned | ScenarioKind::Cache),
             converges: true,
             restores: script.kind == ScenarioKind::Restore,
             ..Plan::default()
@@ -92,6 +85,7 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
                 standby::drive(&world, script).await;
                 await_writer(&world).await;
             }
+            ScenarioKind::InSync => in_sync::drive(&world, script).await,
             ScenarioKind::Restore => drive_restore_scenario(&world, script).await,
             ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => {
                 drive_lease_scenario(&world, script).await
@@ -109,9 +103,11 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
     };
     match script.kind {
         ScenarioKind::Planned => world.check_simulation_end(expectation),
-        ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service | ScenarioKind::Standby => {
-            world.check_lease_scenario_end()
-        }
+        ScenarioKind::Lease
+        | ScenarioKind::SemiSync
+        | ScenarioKind::Service
+        | ScenarioKind::Standby
+        | ScenarioKind::InSync => world.check_lease_scenario_end(),
         ScenarioKind::Restore => {
             world.state().check_restore_end(script.is_quiet());
             world.check_lease_scenario_end();
@@ -127,6 +123,7 @@ pub fn run_script(script: &Script, run_options: RunOptions) -> SimulationResult 
         ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => summarize_lease_outcome(&state),
         ScenarioKind::Restore => format!("{}, {}", state.summarize_restore(), summarize_lease_outcome(&state)),
         ScenarioKind::Standby => format!("{}, {}", standby::summarize(&state), summarize_lease_outcome(&state)),
+        ScenarioKind::InSync => in_sync::summarize(&state),
         ScenarioKind::Cache => format!("{} {}", outcome_of(&state), sessions_of(&state)),
     };
     SimulationResult {
@@ -156,6 +153,12 @@ fn build_world(script: &Script, run_options: RunOptions) -> World {
             setting = setting.with_semi_sync(wait_count);
         }
     }
+    if script.in_sync.is_some_and(|config| config.has_two_sites) {
+        setting = setting.with_two_sites();
+    }
+    if script.in_sync.is_some_and(|config| !config.has_floor) {
+        setting = setting.without_floor();
+    }
     if let Some(policy) = script.cache {
         setting = setting.with_cache(policy);
     }
@@ -175,25 +178,12 @@ fn build_world(script: &Script, run_options: RunOptions) -> World {
     state.bus.faults.lost = script.lost;
     state.bus.faults.duplicate_per_mille = script.duplicate_per_mille;
     state.bus.faults.delay = Duration::from_micros(200)..=script.delay.max(Duration::from_micros(800));
-    for disturbance in &script.disturbances {
-        match disturbance.when {
-            StartTime::At(at) => state.schedule_disturbance(at, disturbance.what.clone()),
-            StartTime::In(phase, after) => {
-                state
-                    .triggers
-                    .push((Trigger::Planned(phase), after, disturbance.what.clone()))
-            }
-            StartTime::Restoring(step, after) => {
-                state
-                    .triggers
-                    .push((Trigger::Restore(step), after, disturbance.what.clone()))
-            }
-            StartTime::During(phase, after) => {
-                state
-                    .triggers
-                    .push((Trigger::Emergency(phase), after, disturbance.what.clone()))
-            }
-        }
+    if matches!(script.kind, ScenarioKind::SemiSync | ScenarioKind::InSync) {
+        state.begin_term(&SiteName::new(SOURCE));
+    }
+    match script.in_sync {
+        Some(config) => state.has_stale_planners = config.max_outage.is_none(),
+        None => (script.disturbances.iter()).for_each(|one| state.arm(one.when, one.what.clone())),
     }
     drop(state);
     world

@@ -9,6 +9,7 @@ use bloodraven_types::group::ClaimKind;
 
 use super::combinations::random_scenario;
 use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
+use super::in_sync::InSyncConfig;
 use super::lease::LeaseScenarioConfig;
 use crate::api::WriteFault;
 use crate::fixture::{PEER, SOURCE, TARGET};
@@ -43,6 +44,8 @@ pub enum ScenarioKind {
     Restore,
     /// The primary moves to a server outside the group, which then follows that server until its cutover.
     Standby,
+    /// The in-sync set, through several failovers and with stale planners.
+    InSync,
 }
 
 /// The configuration and faults of one simulation.
@@ -52,6 +55,8 @@ pub struct Script {
     pub kind: ScenarioKind,
     /// The lease configuration, if the group has a write lease.
     pub lease_config: Option<LeaseScenarioConfig>,
+    /// The group and the expectations of an `InSync` script.
+    pub in_sync: Option<InSyncConfig>,
     /// The seed for random choices during the simulation.
     pub seed: u64,
     /// The policy for a cache that fails to sync, if the group has caches.
@@ -104,7 +109,7 @@ const PHASES: [Phase; 7] = [
 
 impl ScenarioKind {
     /// All kinds.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Planned,
         Self::Lease,
         Self::SemiSync,
@@ -112,6 +117,7 @@ impl ScenarioKind {
         Self::Service,
         Self::Restore,
         Self::Standby,
+        Self::InSync,
     ];
 
     /// The kind's name on the command line.
@@ -124,6 +130,7 @@ impl ScenarioKind {
             Self::Service => "service",
             Self::Restore => "restore",
             Self::Standby => "standby",
+            Self::InSync => "in-sync",
         }
     }
 }
@@ -140,6 +147,8 @@ impl Mutant {
                 | Self::ToldLossBelieved
         ) {
             ScenarioKind::Service
+        } else if self >= Self::AdmittedWithoutWrite {
+            ScenarioKind::InSync
         } else if self >= Self::SourceTakenForReadOnly {
             ScenarioKind::Standby
         } else if self >= Self::RestoreWithoutLock {
@@ -167,6 +176,7 @@ impl Script {
             ScenarioKind::Service => Self::for_availability(seed),
             ScenarioKind::Restore => Self::for_restore(seed),
             ScenarioKind::Standby => Self::for_standby(seed),
+            ScenarioKind::InSync => Self::for_in_sync(seed),
         }
     }
 
@@ -175,6 +185,7 @@ impl Script {
         Self {
             kind: ScenarioKind::Planned,
             lease_config: None,
+            in_sync: None,
             cache: None,
             seed,
             lag: Duration::ZERO,
@@ -285,6 +296,16 @@ impl fmt::Display for Script {
                 lease_config.seconds, lease_config.failsafe, lease_config.three_candidates, lease_config.planned
             )?;
         }
+        if let Some((config, lease_config)) = self.in_sync.zip(self.lease_config) {
+            writeln!(
+                f,
+                "  two sites {}, waitCount {}, floor {}, longest write outage {:?}",
+                config.has_two_sites,
+                lease_config.semi_sync.unwrap_or_default(),
+                config.has_floor,
+                config.max_outage
+            )?;
+        }
         if let Some(policy) = self.cache {
             writeln!(f, "  caches, onSyncTimeout {policy:?}")?;
         }
@@ -351,7 +372,11 @@ fn random_process_fault(random: &mut Random, when: StartTime) -> DisturbanceKind
         StartTime::In(Phase::WaitingForLag, _) => LAG_WATCHER,
         StartTime::In(Phase::Promoting, _) => PROMOTER,
         StartTime::In(Phase::RollingBack, _) => one_of(random, &[FENCER, PROMOTER], FENCER),
-        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) | StartTime::Restoring(..) => STATUS_WRITER,
+        StartTime::In(..)
+        | StartTime::At(_)
+        | StartTime::During(..)
+        | StartTime::Restoring(..)
+        | StartTime::CountRaised(_) => STATUS_WRITER,
     };
     let process = match random.below(3) {
         0 => one_of(random, &PROCESSES, STATUS_WRITER),
@@ -436,9 +461,11 @@ fn random_statement_disturbance(random: &mut Random, when: StartTime) -> Disturb
             ],
             (SOURCE, Kind::OpenForWrites),
         ),
-        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) | StartTime::Restoring(..) => {
-            (SOURCE, Kind::AcquireRoleLock)
-        }
+        StartTime::In(..)
+        | StartTime::At(_)
+        | StartTime::During(..)
+        | StartTime::Restoring(..)
+        | StartTime::CountRaised(_) => (SOURCE, Kind::AcquireRoleLock),
     };
     let (site, kind) = match random.below(4) {
         0 => (

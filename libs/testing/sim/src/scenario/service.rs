@@ -16,7 +16,7 @@ use crate::processes::{PUBLISHER, sidecar_of};
 use crate::random::Random;
 
 /// Longer than any simulation.
-const FOREVER: Duration = Duration::from_secs(100_000);
+pub(super) const FOREVER: Duration = Duration::from_secs(100_000);
 
 impl Script {
     /// Generates the availability script for a seed.

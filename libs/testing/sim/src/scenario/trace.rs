@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use bloodraven_types::group::SemiSyncStatus;
 use bloodraven_types::{Command, Fact};
 
 use crate::journal::{Entry, Event, Journal, Writer};
@@ -121,6 +122,7 @@ fn describe_event(event: &Event) -> (String, String) {
             "client".to_owned(),
             format!("{site} committed transaction {}", transaction.number),
         ),
+        Event::InSyncSet(by, record) => ((*by).to_owned(), describe_in_sync_set(record)),
         Event::Restore(message) => ("restore".to_owned(), message.clone()),
         Event::Crashed(process) => ((*process).to_owned(), "X crashed; restarting".to_owned()),
         Event::ScriptedFault(what) => ("~~~".to_owned(), what.clone()),
@@ -129,6 +131,22 @@ fn describe_event(event: &Event) -> (String, String) {
             format!("{}: {}", violation.invariant, violation.detail),
         ),
     }
+}
+
+/// Formats the count, and the members with their start times.
+fn describe_in_sync_set(record: &SemiSyncStatus) -> String {
+    let count = record.in_force.map_or_else(
+        || "alone".to_owned(),
+        |in_force| format!("count {} for {}", in_force.wait_count, in_force.server_uuid),
+    );
+    let members = record.ackers.iter().map(|site| {
+        let start = record.servers.get(site.as_str()).and_then(|server| server.start_time);
+        start.map_or_else(
+            || format!(", {site} unverified"),
+            |start| format!(", {site} since {start}"),
+        )
+    });
+    format!("# {count}{}", members.collect::<String>())
 }
 
 /// Formats the annotations that a write changed.
@@ -211,6 +229,7 @@ fn is_shown_by_default(event: &Event) -> bool {
                 | Kind::ApplicationSessions
                 | Kind::FenceBlockers
                 | Kind::Examine
+                | Kind::SemiSync
                 | Kind::ScheduledEvents
         ),
         Event::Acknowledged(..) => false,
@@ -224,6 +243,7 @@ fn is_shown_by_default(event: &Event) -> bool {
         | Event::Released(_)
         | Event::Labelled(_)
         | Event::DnsUpdated(_)
+        | Event::InSyncSet(..)
         | Event::Restore(_)
         | Event::Crashed(_)
         | Event::ScriptedFault(_)
