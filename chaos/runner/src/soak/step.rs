@@ -116,6 +116,11 @@ impl Action {
         )
     }
 
+    /// Whether the action may leave a site that no suggested command returns to service.
+    pub(super) const fn may_prevent_repair(self) -> bool {
+        self.is_permanent() && !matches!(self, Self::MemoryTable | Self::SwapRoles)
+    }
+
     /// Whether the site is out of service while the action is in effect.
     pub(super) const fn disables_site(self) -> bool {
         matches!(self, Self::KillServer | Self::Isolate | Self::PauseSite)

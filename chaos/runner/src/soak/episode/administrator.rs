@@ -50,11 +50,13 @@ impl Episode<'_> {
                 commands.retain(|command| {
                     !has_verb(command, &["reclone"]) || !command.iter().any(|word| automatic.contains(word))
                 });
-                if let Some(command) = commands.into_iter().next()
-                    && self.run_command(&command).await?.is_ok()
-                {
-                    deadline = Instant::now() + self.time_for(&command);
-                    done.push(command);
+                if let Some(command) = commands.into_iter().next() {
+                    if let Err(refusal) = self.run_command(&command).await? {
+                        self.set_waiver(&refusal).await?;
+                    } else {
+                        deadline = Instant::now() + self.time_for(&command);
+                        done.push(command);
+                    }
                 }
                 next_advice = Instant::now() + ADVICE_INTERVAL;
             }
@@ -97,14 +99,20 @@ impl Episode<'_> {
 
     /// Waives the floor if the product suggests that. Returns whether a commit succeeded.
     pub(super) async fn waive_floor(&mut self) -> anyhow::Result<bool> {
-        let waiver = advice::waiver(&self.diagnosis().await?, self.bed.group_name());
+        let diagnosis = self.diagnosis().await?;
+        Ok(self.set_waiver(&diagnosis).await? && self.wait_for_commit(self.outage_limit()).await?)
+    }
+
+    /// Waives the floor if `text` suggests that. Returns whether it did.
+    async fn set_waiver(&mut self, text: &str) -> anyhow::Result<bool> {
+        let waiver = advice::waiver(text, self.bed.group_name());
         let Some(arguments) = waiver.filter(|_| self.has_floor()) else {
             return Ok(false);
         };
         self.log(format!("$ kubectl {}", arguments.join(" ")));
         with_timeout(self.bed.stack.kubectl(arguments)).await?;
         self.may_be_alone = true;
-        self.wait_for_commit(self.outage_limit()).await
+        Ok(true)
     }
 
     /// The inner error is the plugin's output when it refuses.

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use super::oracle::{self, Availability, Oracle, Violation};
 use super::plan::Plan;
 use super::random::Random;
-use super::step::{Role, Step};
+use super::step::{Action, Role, Step};
 use super::testbed::Testbed;
 use faults::{ActiveStep, Scope};
 
@@ -178,6 +178,9 @@ impl Episode<'_> {
         }
         self.check_reader().await?;
         if plan.leaves_group_changed() {
+            if !plan.has(Action::may_prevent_repair) {
+                self.outcome.repair_failed = !self.repair().await?;
+            }
             return self.check_replicas().await;
         }
         self.undo(Scope::Episode).await;
