@@ -34,6 +34,7 @@ impl Responder for HealthySidecar {
             unfenced_shutdown: None,
             needed_key: None,
             knows_floor: true,
+            server_absent_milliseconds: None,
         })
     }
 }

@@ -137,8 +137,8 @@ pub struct RefusedPromise {
     pub consented: LeaseEpoch,
 }
 
-/// The status that a sidecar reports. It is only a hint: proof comes from the server's responses and from conditional
-/// writes.
+/// The status that a sidecar reports. About the lease it is only a hint: proof comes from the server's responses and from
+/// conditional writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SidecarStatus {
@@ -166,6 +166,9 @@ pub struct SidecarStatus {
     /// Whether the sidecar knows that a group without `spec.durability` is semi-synchronous.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_floor: bool,
+    /// If the server has exited: how long ago the latest probe that found no process began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_absent_milliseconds: Option<u64>,
 }
 
 /// A shutdown of a writable semi-sync primary. It confirms the commits that wait for an acknowledgement.

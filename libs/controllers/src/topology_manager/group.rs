@@ -15,9 +15,9 @@ use super::observe::observations::ObservationWriter;
 use super::observe::topology::Topology;
 use super::observe::{readiness, sidecars};
 use super::repair::maintenance::Maintenance;
-use super::repair::reader_locks;
 use super::repair::repairer::Repairer;
 use super::repair::standby::Standby;
+use super::repair::{reader_locks, stopped_members};
 use super::report::Reporter;
 use super::routine::{ProbeSignal, ServerChanges};
 use super::site::{Site, UPDATE_QUEUE_CAPACITY};
@@ -103,6 +103,9 @@ pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
         cancel.clone(),
     );
     tasks.push((format!("sidecars {key}"), asked.boxed()));
+    let stopped =
+        stopped_members::remove_stopped_members(ctx.clone(), context.sidecars.clone(), watch(), cancel.clone());
+    tasks.push((format!("members {key}"), stopped.boxed()));
     let standby = Standby::new(ctx.clone(), context.sidecars.clone(), context.owner.clone());
     tasks.push((format!("standby {key}"), standby.run(watch(), cancel.clone()).boxed()));
     let repairer = Repairer {

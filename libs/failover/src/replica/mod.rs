@@ -34,6 +34,6 @@ pub use desired::{Desired, Mandate};
 pub use evidence::{Evidence, Member, Read, SourceState};
 pub use record::{Generation, RecordChange};
 pub use result::ConvergenceResult;
-pub use semi_sync::{Acknowledger, Commits};
+pub use semi_sync::{Acknowledger, Commits, StoppedMember};
 pub use source::{Convergence, FencedSource, Follow, Spare, sites_to_repoint};
 pub use step::{Action, Decision, Locking, Notice, Plan, Step, Then};

@@ -9,7 +9,7 @@ use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::fitness::SiteProblem;
-use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
+use bloodraven_types::group::{FailoverRecord, MemberServer, SemiSyncInForce, SemiSyncStatus, SiteStatus};
 use bloodraven_types::{EmergencyFailover, EventReason, Group, Phase, SiteName, SiteSpec};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, servers, site};
@@ -253,6 +253,57 @@ fn a_restarted_acker_proves_nothing() {
         Ok(site(IAD)),
         "the old primary knows everything"
     );
+}
+
+/// An acker that has restarted is not trusted because it has heard from a source since: its start time decides.
+#[test]
+fn a_brief_reconnection_does_not_hide_a_restart() {
+    for (recorded, surveyed_start, is_trusted) in [
+        (Some(at(-60)), Some(at(-60)), true),
+        (Some(at(-60)), Some(at(-5)), false),
+        (Some(at(-60)), None, false),
+        (None, Some(at(-5)), false),
+    ] {
+        let (mut group, mut surveyed) = survey(1, &[(PDX, 99), (FRA, 91)]);
+        let entry = MemberServer {
+            server_uuid: server(FRA),
+            start_time: recorded,
+        };
+        group
+            .status
+            .semi_sync
+            .as_mut()
+            .unwrap()
+            .servers
+            .insert(FRA.to_owned(), entry);
+        surveyed
+            .sites
+            .iter_mut()
+            .for_each(|site| site.start_time = surveyed_start);
+        if is_trusted {
+            assert_eq!(choose_site(&group, &surveyed, None), Ok(site(PDX)));
+        } else {
+            assert_waits_for_ackers(&group, &surveyed, "fra (its server has restarted");
+        }
+    }
+}
+
+/// A primary that was not verified to wait is replaced only by an administrator, or with its own transactions, whatever the spec says.
+#[test]
+fn a_lone_primary_is_waited_for() {
+    for durability in [None, Some(Durability::SemiSync)] {
+        let alone = |answers| {
+            let (mut group, surveyed) = survey(1, answers);
+            group.spec.durability = durability;
+            group.status.semi_sync.as_mut().unwrap().in_force = None;
+            (group, surveyed)
+        };
+        let (group, surveyed) = alone(&[(PDX, 99), (FRA, 99)]);
+        assert_waits_for_ackers(&group, &surveyed, "is alone");
+        let (group, mut surveyed) = alone(&[(IAD, 99), (PDX, 90), (FRA, 90)]);
+        set_executed(&mut surveyed, IAD, &gtids(IAD, "1-99"));
+        assert_eq!(choose_site(&group, &surveyed, None), Ok(site(IAD)));
+    }
 }
 
 /// If no responding site has a transaction that the primary was seen to commit, only a site that an administrator names

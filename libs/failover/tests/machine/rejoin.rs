@@ -75,6 +75,34 @@ fn a_rewind_needs_the_whole_proof() {
     }
 }
 
+/// A failover's proof outlasts later promotions, until the replaced site is promoted itself.
+#[test]
+fn a_tail_stays_provable_after_later_failovers() {
+    let mut group = replaced(|_| ());
+    let run = group.status.emergency.take().unwrap();
+    let proof = json!({
+        "runID": run.run_id, "site": IAD, "serverUUID": server(IAD), "startTime": run.start_time, "promotionTime": at(5),
+    });
+    group.status.lineage[0].replaced = from_value(proof).unwrap();
+    for (target, is_provable) in [(FRA, true), (IAD, false), (PDX, false)] {
+        let history = format!("{},{}", gtids(IAD, "1-100"), gtids(PDX, "1-7"));
+        group
+            .status
+            .lineage
+            .insert(0, LineageEntry::new(site(target), server(target), history));
+        groups::record_failover(&mut group, target, 20);
+        let tail = gtids(IAD, "101").parse().unwrap();
+        assert_eq!(
+            prove_unacknowledged(&group, &site(IAD), &tail, None).is_ok(),
+            is_provable,
+            "{target}"
+        );
+        let start = decide_start(&group, &site(IAD));
+        let is_cut = matches!(start, StartDecision::Rewind(fork) if fork.history.to_string() == gtids(IAD, "1-100"));
+        assert_eq!(is_cut, is_provable, "{target}");
+    }
+}
+
 /// Whether the crashed primary `iad` of a healthy group waits for a successor after this change.
 fn waits_for_successor(change: Change) -> bool {
     let mut group = groups::orders();

@@ -248,6 +248,7 @@ mod tests {
                 unfenced_shutdown: None,
                 needed_key: None,
                 knows_floor: true,
+                server_absent_milliseconds: None,
             })
         }
     }

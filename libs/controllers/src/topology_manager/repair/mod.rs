@@ -16,6 +16,7 @@ pub(super) mod repairer;
 mod replicas;
 pub mod schedule;
 pub(super) mod standby;
+pub(super) mod stopped_members;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};

@@ -239,6 +239,13 @@ impl Sidecar {
             unfenced_shutdown: None,
             needed_key: None,
             knows_floor: true,
+            server_absent_milliseconds: self.holder.as_ref().and_then(|holder| match holder.server_state() {
+                ServerState::Exited { seen } => u64::try_from(now.since(*seen).as_millis()).ok(),
+                ServerState::Unknown
+                | ServerState::ReadOnly { .. }
+                | ServerState::Writable { .. }
+                | ServerState::Fencing(_) => None,
+            }),
         }
     }
 

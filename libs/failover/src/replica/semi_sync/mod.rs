@@ -14,7 +14,9 @@ mod acknowledger;
 mod commits;
 mod lower;
 mod rules;
+mod stopped;
 mod verify;
 
 pub use acknowledger::Acknowledger;
 pub use commits::Commits;
+pub use stopped::StoppedMember;

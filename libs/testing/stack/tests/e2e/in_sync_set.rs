@@ -216,3 +216,20 @@ async fn a_waiver_ends_when_a_replica_is_back() -> TestResult {
         .await?;
     loaded.finish().await
 }
+
+/// A replica that was stopped outside Kubernetes' view, and starts only after the primary is lost, does not hold up the failover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_replica_is_not_waited_for() -> TestResult {
+    let loaded = Loaded::start(three_sites("stopped-member").with_semi_sync()).await?;
+    let stack = &loaded.stack;
+    stack.lab().stop(&mysqld(ORD)).await?;
+    let is_removed = |group: &Group| (group.status.semi_sync.iter()).all(|set| !set.ackers.contains(&ORD.into()));
+    let before = stack
+        .wait_until("the member's removal", SCENARIO_TIMEOUT, is_removed)
+        .await?;
+    loaded.kill(IAD).await?;
+    stack.start_server(ORD).await?;
+    assert_eq!(loaded.fail_over(&before).await?, PDX);
+    loaded.boot(IAD).await?;
+    loaded.finish().await
+}

@@ -91,6 +91,7 @@ impl Responder for Sidecar {
                 unfenced_shutdown: None,
                 needed_key: None,
                 knows_floor: true,
+                server_absent_milliseconds: None,
             }),
         }
     }
