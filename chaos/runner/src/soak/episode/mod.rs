@@ -219,11 +219,11 @@ impl Episode<'_> {
 
     /// Executes steps, waits for a writer, and checks the rows. The steps of a round are then undone, and both checks are repeated.
     async fn run_steps(&mut self, steps: &[Step], scope: Scope) -> Result<(), Abort> {
-        let baseline = self.baseline(steps).await?;
+        let (baseline, started) = (self.baseline(steps).await?, Instant::now());
         self.apply(steps, scope).await?;
         let minimum = steps.iter().map(|step| step.min_observation()).max();
         self.observe(minimum.unwrap_or_default()).await?;
-        self.log_state();
+        self.log_state(started);
         if self.active.iter().any(|step| step.scope == Scope::Round) {
             self.check_rows_before_return(&baseline).await?;
             self.undo(Scope::Round).await;
@@ -332,9 +332,17 @@ impl Episode<'_> {
         }
     }
 
-    fn log_state(&mut self) {
+    fn log_state(&mut self, since: Instant) {
+        let commits = self.bed.workload.commits();
+        let mut times: Vec<Instant> = commits.iter().map(|commit| commit.acknowledged.max(since)).collect();
+        times.sort_unstable();
+        let gaps = times
+            .iter()
+            .zip(times.iter().skip(1))
+            .map(|(earlier, later)| *later - *earlier);
+        let outage = gaps.max().unwrap_or_default();
         if let Some(commit) = self.bed.workload.last_service_commit() {
-            self.log(format!("{} accepts writes", commit.site));
+            self.log(format!("{} accepts writes; longest outage: {outage:.1?}", commit.site));
         }
     }
 
