@@ -55,6 +55,8 @@ const FILE_ANNOTATIONS: [&str; 16] = [
 const INSTANT_FAULT_DURATION: Duration = Duration::from_secs(2);
 /// The write outage allowed with a healthy primary on a busy machine.
 const HEALTHY_OUTAGE_LIMIT: Duration = Duration::from_secs(5);
+/// The additional time for which commits wait for silent replicas, before the primary runs alone.
+const SILENT_REPLICA_ALLOWANCE: Duration = Duration::from_secs(3);
 
 /// The set of scenarios to generate from the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,7 +206,8 @@ impl Scenario {
     fn tighten_within(&mut self, harmless: &[Vec<String>]) {
         let has_all = |subset: &Vec<String>| self.objects.iter().all(|object| subset.contains(&object.metadata.name));
         if self.load == Load::None && harmless.iter().any(has_all) {
-            self.bounds.without_writer = HEALTHY_OUTAGE_LIMIT;
+            let allowance = self.durability.map_or(SILENT_REPLICA_ALLOWANCE, |_| Duration::ZERO);
+            self.bounds.without_writer = self.bounds.without_writer.min(HEALTHY_OUTAGE_LIMIT + allowance);
             self.bounds.primary_stays = true;
         }
     }

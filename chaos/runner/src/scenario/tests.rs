@@ -86,10 +86,10 @@ fn the_shape_of_chaos_mesh_runs_at_rest() {
 #[test]
 fn harmless_subsets_have_narrow_bounds() {
     for Scenario { name, bounds, .. } in Scenario::read("cuts", CUTS).unwrap() {
-        let expected = if name.starts_with("cuts:one") {
-            (5, true)
-        } else {
-            (25, false)
+        let expected = match name.as_str() {
+            "cuts:one" => (8, true),
+            "cuts:one+reset" => (5, true),
+            _ => (25, false),
         };
         assert_eq!(
             (bounds.without_writer.as_secs(), bounds.primary_stays),
