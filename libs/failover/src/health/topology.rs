@@ -6,9 +6,11 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
 
 use crate::fitness::{self, code};
+use crate::planned::follow_up;
 use crate::standby;
+use crate::view::primary;
 
-/// Returns the only writable site if it is promotable. Returns `None` if a second site of any role is writable. For a standby,
+/// Returns the only writable site if it is promotable and has not been replaced. Returns `None` if a second site of any role is writable. For a standby,
 /// returns its head unless that is unreachable.
 pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
     if standby::is_standby(group) {
@@ -26,9 +28,19 @@ pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
     }
     let site = group.spec.sites.iter().find(|site| site.name.as_str() == first.name)?;
     match site.role {
-        SiteRole::PrimaryCandidate => Some(site.name.clone()),
+        SiteRole::PrimaryCandidate => Some(site.name.clone()).filter(|name| !is_replaced(group, name)),
         SiteRole::DisasterRecovery | SiteRole::ReadOnly => None,
     }
+}
+
+/// Whether a failover has given the role to another site. Once its acknowledgers are stopped, a primary is replaced while it is
+/// still writable, and it stays so until its lease expires. If its successor restarts meanwhile, it is the only writable site,
+/// and taking it for the primary would make the successor's writes errant.
+fn is_replaced(group: &Group, site: &SiteName) -> bool {
+    group.spec.wait_count().is_some()
+        && group.spec.write_lease.enabled
+        && primary::last_promoted(group).is_some_and(|last| last.site != *site)
+        && follow_up::last_failover_target(group).is_some_and(|target| target != *site && group.site(&target).is_some())
 }
 
 /// Sets a message on each site that shares its server UUID with another. Neither is fenced because of the other's state

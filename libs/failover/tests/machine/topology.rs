@@ -4,6 +4,7 @@ use bloodraven_failover::health::topology::{active_site, can_serve_reads};
 use bloodraven_failover::status::roles::readable_sites;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{Phase, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, groups, site};
@@ -25,6 +26,18 @@ fn the_active_site_is_the_unique_writable_candidate() {
     }
     groups::status_of(&mut group, IAD).state = SiteState::Unreachable;
     assert_eq!(active(&group), None);
+}
+
+/// A replaced primary that is still writable does not become the active site when its successor restarts.
+#[test]
+fn a_replaced_primary_is_not_the_active_site() {
+    let mut group = groups::orders();
+    (group.spec.durability, group.spec.write_lease.enabled) = (None, true);
+    groups::record_failover(&mut group, PDX, 0);
+    group.status.lineage = vec![LineageEntry::new(site(PDX), groups::server(PDX), String::new())];
+    assert_eq!(active_site(&group, &group.status.sites), None);
+    groups::record_failover(&mut group, IAD, 1);
+    assert_eq!(active_site(&group, &group.status.sites), Some(site(IAD)));
 }
 
 /// A site serves reads only if it is known to be read-only, replicating from the primary and within the lag limit. The
