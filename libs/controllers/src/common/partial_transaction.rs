@@ -100,7 +100,8 @@ async fn is_receiver_connected<S: DatabaseSession>(
     Ok(false)
 }
 
-/// The servers that have no transactions beyond this server's, so that connecting to them does not change its data.
+/// The servers that have no transactions beyond this server's, so that connecting to them does not change its data. A writable
+/// server also sends the commits that wait for an acknowledgement, which `gtid_executed` does not show.
 pub(crate) async fn sources_without_new_transactions<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
@@ -114,7 +115,7 @@ pub(crate) async fn sources_without_new_transactions<P: Ports>(
         let answer = answer
             .as_ref()
             .ok()
-            .filter(|answer| answer.server_uuid != own.server_uuid)?;
+            .filter(|answer| answer.server_uuid != own.server_uuid && !answer.is_writable())?;
         let adds_nothing = executed_or_received(answer).is_some_and(|set| own_set.contains(&set));
         adds_nothing.then(|| group.site(name)).flatten()
     });
