@@ -9,7 +9,7 @@ use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::enums::ConvergenceState;
-use bloodraven_types::{Group, Phase, SiteSpec};
+use bloodraven_types::{Group, Phase, SiteSpec, SiteState};
 use tokio::sync::watch;
 
 use crate::common::step_context::StepContext;
@@ -22,21 +22,52 @@ impl<P: Ports> Site<P> {
     /// Reconciles the site's replication source and semi-sync settings after successful probes, until cancelled or
     /// until the probe task stops.
     pub(crate) async fn run_convergence(self, mut signals: watch::Receiver<ProbeSignal>, generation: Generation) {
+        // Commits may wait for a lost replica, so the primary's pass begins again at once. The next probe may be a whole interval
+        // away, and the pass in progress may be waiting for that replica.
+        loop {
+            tokio::select! {
+                biased;
+                () = self.run_passes(&mut signals, &generation) => return,
+                Some(()) = self.wait_for_lost_replica() => signals.mark_changed(),
+            }
+        }
+    }
+
+    /// Waits until another site becomes unreachable while this one is the primary of a semi-synchronous group. `None` if the
+    /// group's task stops.
+    async fn wait_for_lost_replica(&self) -> Option<()> {
+        let count_lost = |group: &Group| {
+            let sites = group.status.sites.iter();
+            sites.filter(|site| site.state == SiteState::Unreachable).count()
+        };
+        let mut groups = self.group.clone();
+        let mut lost = count_lost(&groups.borrow_and_update());
+        loop {
+            groups.changed().await.ok()?;
+            let group = groups.borrow_and_update().clone();
+            let is_primary = group.spec.wait_count().is_some() && primary::observed(&group) == Some(&self.site.name);
+            if std::mem::replace(&mut lost, count_lost(&group)) < lost && is_primary {
+                return Some(());
+            }
+        }
+    }
+
+    async fn run_passes(&self, signals: &mut watch::Receiver<ProbeSignal>, generation: &Generation) {
         let mut routine = Routine::new(Check::Configuration, self.pace.clone());
         while let Some((slot, signal, known)) = self
-            .next_check(&mut signals, |signal, known, now| routine.is_due(signal, known, now))
+            .next_check(signals, |signal, known, now| routine.is_due(signal, known, now))
             .await
         {
             let Some(primary) = unclaimed_primary(&known) else {
                 if let Some(primary) = primary_under_claim(&known, &self.site) {
-                    Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation)).await;
+                    Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, generation)).await;
                 }
                 continue;
             };
             // Boxed, because these futures are large and the task is nearly always idle.
             let checks = Box::pin(async {
-                let converged = converge_replica(&self.ctx, &known, primary, &self.site, &generation).await;
-                let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
+                let converged = converge_replica(&self.ctx, &known, primary, &self.site, generation).await;
+                let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, generation).await;
                 (converged, kept)
             });
             let (converged, kept) = slot.run(&self.ctx.clock, checks).await;
