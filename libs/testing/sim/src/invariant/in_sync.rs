@@ -1,6 +1,7 @@
 //! The invariants of the in-sync set. The record is compared with the servers after every change of either, so a broken promise
 //! is found even if no failover relies on it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
@@ -15,6 +16,7 @@ use crate::call::Call;
 use crate::processes::PROBER;
 use crate::server::{Link, Server, Transaction};
 use crate::statement::Statement;
+use crate::transaction::Change;
 use crate::world::{Trigger, WorldState};
 
 /// Clients write several times in this period.
@@ -45,7 +47,9 @@ impl WorldState {
             self.record_violation(Invariant::LonePrimaryKept, detail);
         }
         let run = self.api.group().run();
-        if is_emergency || run.is_some_and(|run| run.phase == Phase::Promoting && run.target_site == *site) {
+        let has_moved = self.history.term.as_ref().is_some_and(|term| term.site != *site);
+        if is_emergency || has_moved || run.is_some_and(|run| run.phase == Phase::Promoting && run.target_site == *site)
+        {
             self.begin_term(site);
         }
     }
@@ -174,9 +178,7 @@ impl WorldState {
             return Some("no write is acknowledged".to_owned());
         }
         let replicas = self.servers.values().filter(|server| {
-            let has_diverged = !primary.executed.contains(&server.executed)
-                || server.unapplied_transactions().any(|one| !primary.has_executed(one));
-            server.site != primary.site && server.link == Link::Up && (expects_rejoin || !has_diverged)
+            server.site != primary.site && server.link == Link::Up && (expects_rejoin || !has_diverged(server, primary))
         });
         let replicas: Vec<&Server> = replicas.collect();
         let goal = (replicas.len() as u64).min(self.api.group().spec.wait_count()?.into());
@@ -191,6 +193,18 @@ impl WorldState {
         let missing = replicas.into_iter().find(|replica| !is_in_sync(replica))?;
         Some(format!("\"{}\" is not a verified member", missing.site))
     }
+}
+
+/// GTID sets do not show this once a reclone has reserved the GTIDs of the replica's tail with empty transactions.
+fn has_diverged(replica: &Server, primary: &Server) -> bool {
+    let mut commits = replica.commits.iter().map(|commit| commit.transaction);
+    let empty = primary.commits.iter().map(|commit| commit.transaction);
+    let empty = empty.filter(|one| one.change == Change::Nothing);
+    let emptied: BTreeSet<_> = empty.map(|one| (one.origin, one.number)).collect();
+    let is_emptied = |one: Transaction| one.change != Change::Nothing && emptied.contains(&(one.origin, one.number));
+    !primary.executed.contains(&replica.executed)
+        || (replica.unapplied_transactions()).any(|one| !primary.has_executed(one) || is_emptied(one))
+        || commits.any(is_emptied)
 }
 
 fn generation(group: &Group) -> Option<&String> {

@@ -132,11 +132,9 @@ impl WorldState {
             Mutant::LoweredBeforeRecord if who != STATUS_WRITER && count(record.in_force) < count(last.in_force) => {
                 record.in_force = last.in_force;
             }
-            Mutant::SilentMemberDropped if pass.is_some() => {
+            Mutant::SilentMemberDropped if who != STATUS_WRITER && record.in_force.is_none() => {
                 let is_connected = |site: &SiteName| self.servers.get(site).is_some_and(|one| !one.channels.is_empty());
-                if record.in_force.is_none() {
-                    record.ackers.retain(|site| !is_silent(site) || !is_connected(site));
-                }
+                record.ackers.retain(|site| !is_silent(site) || !is_connected(site));
             }
             Mutant::PromotionDropsSilentMember if is_promotion => {
                 let source = before

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bloodraven_controllers::replica;
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::view::primary;
-use bloodraven_types::{Group, SiteSpec};
+use bloodraven_types::{Group, SiteSpec, SiteState};
 
 use super::role::ProcessContext;
 use crate::invariant::StalePass;
@@ -31,6 +31,9 @@ pub(super) async fn run(mut role: ProcessContext) {
             view = world.group();
             if role.random.chance(60) {
                 refresh_at = world.time.now() + role.random.duration(&(Duration::ZERO..=MAX_VIEW_AGE));
+                if role.random.chance(400) {
+                    mark_replicas_unreachable(&mut view);
+                }
             }
         }
         let Some(source) = primary::observed_site(&view) else {
@@ -40,6 +43,18 @@ pub(super) async fn run(mut role: ProcessContext) {
         let site = view.spec.sites.get(index).unwrap_or(source);
         world.state().begin_stale_pass(role.name, &view, site == source);
         with_freeze(&mut role, Box::pin(run_pass(&ctx, &view, source, site))).await;
+    }
+}
+
+/// Shows the group as a leader on the primary's side of a partition has observed it.
+fn mark_replicas_unreachable(view: &mut Group) {
+    for site in view
+        .status
+        .sites
+        .iter_mut()
+        .filter(|site| site.state == SiteState::ReadOnly)
+    {
+        site.state = SiteState::Unreachable;
     }
 }
 

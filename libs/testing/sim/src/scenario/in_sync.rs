@@ -83,7 +83,9 @@ impl Script {
             ..Self::without_faults(seed)
         };
         if seed.is_multiple_of(5) {
-            config.max_outage = Some(faults.add_tolerable_rounds());
+            // These sidecars poll the group, so for a moment they restore a count of 2 that was lowered to 1.
+            let delay = Duration::from_secs(if lease_config.semi_sync > Some(1) { 3 } else { 0 });
+            config.max_outage = Some(faults.add_tolerable_rounds() + delay);
             script.has_permanent_faults = true;
         } else {
             config.has_floor = !has_two_sites && random.chance(100);
@@ -257,10 +259,11 @@ impl Faults {
     fn lose_replicas_then_primary(&mut self, at: Duration) {
         for site in self.replicas {
             let (when, length) = (StartTime::At(at + self.shortly()), self.seconds(3, 16));
-            if self.random.chance(500) {
-                self.stop(when, site, length);
-            } else {
-                self.cut_replica(when, site, length);
+            match self.random.below(4) {
+                0 | 1 => self.stop(when, site, length),
+                2 => self.cut_replica(when, site, length),
+                // It returns with its settings, and acknowledges unnoticed.
+                _ => self.on_server(when, site, ServerFault::Frozen(length)),
             }
         }
         let (when, length) = (StartTime::At(at + self.seconds(0, 10)), self.seconds(0, 15));
@@ -390,6 +393,11 @@ impl Faults {
         for planner in STALE_PLANNERS {
             let frozen = ProcessFault::Stopped(self.seconds(2, 7));
             self.add(when, DisturbanceKind::Process(planner, frozen));
+        }
+        // The former primary may then be the only writable site.
+        if self.random.chance(400) {
+            let (when, length) = (StartTime::At(at + self.seconds(4, 10)), self.seconds(0, 8));
+            self.stop(when, TARGET, length);
         }
     }
 
