@@ -2,7 +2,7 @@
 
 use bloodraven_failover::binary_logs;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
-use bloodraven_types::sql::{GTID_TAG_PRIVILEGE, KILL_ROLE, PURGE_PRIVILEGES, quoted};
+use bloodraven_types::sql::{GTID_TAG_PRIVILEGE, KILL_ROLE, PURGE_PRIVILEGES, SESSION_ROLE, quoted};
 use bloodraven_types::{SiteName, SiteState};
 
 use crate::backups::missing_grants;
@@ -240,10 +240,11 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Ac
             .map(move |(schema, privileges)| grant_statement(schema, privileges, account));
         let mark = (login.role == Role::Controllers).then(|| mark::statement(account, &view.survey.group.key));
         let role = login.role.blockable_work(view).map(|_| kill_role_statements(account));
+        let default_role = (login.role == Role::Controllers).then(|| session_role_statements(account));
         std::iter::once(create)
             .chain(mark)
             .chain(grants)
-            .chain(role.into_iter().flatten())
+            .chain(role.into_iter().chain(default_role).flatten())
     });
     view.needs_table_write(
         finding,
@@ -285,6 +286,14 @@ fn kill_role_statements(account: &str) -> Vec<Sql> {
         Sql::new(format!("CREATE ROLE IF NOT EXISTS {KILL_ROLE}")),
         grant_statement("*", &["CONNECTION_ADMIN", "SYSTEM_USER"], KILL_ROLE),
         Sql::new(format!("GRANT {KILL_ROLE} TO {account}")),
+    ]
+}
+
+fn session_role_statements(account: &str) -> Vec<Sql> {
+    vec![
+        Sql::new(format!("CREATE ROLE IF NOT EXISTS {SESSION_ROLE}")),
+        Sql::new(format!("GRANT {SESSION_ROLE} TO {account}")),
+        Sql::new(format!("SET DEFAULT ROLE {SESSION_ROLE} TO {account}")),
     ]
 }
 
@@ -349,6 +358,12 @@ fn account_problems(
     if let Some(work) = login.role.blockable_work(view).filter(|_| !account.has_kill_role) {
         let detail = format!("{shown} lacks the role {KILL_ROLE}, so a backup that runs as root can block {work}");
         found.push(change(Finding::warning(detail), kill_role_statements(&shown)));
+    }
+    if login.role == Role::Controllers && view.survey.group.spec.wait_count().is_some() && !account.has_default_role {
+        let detail = format!(
+            "{shown} has no default role, so an account change that waits for a lost replica keeps the wait count from being lowered"
+        );
+        found.push(change(Finding::warning(detail), session_role_statements(&shown)));
     }
     if account.locked {
         found.push(change(

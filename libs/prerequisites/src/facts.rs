@@ -75,6 +75,8 @@ pub struct Account {
     pub is_marked: bool,
     /// Whether it may activate the role for killing the sessions of administrators.
     pub has_kill_role: bool,
+    /// Whether its sessions begin with an active role.
+    pub has_default_role: bool,
     /// Its privileges by schema; `*` for global privileges.
     pub granted: BTreeMap<String, BTreeSet<String>>,
 }
@@ -133,6 +135,7 @@ pub fn fact_queries(users: &[&str]) -> String {
             "SELECT user AS user, host AS host, plugin AS plugin, account_locked AS locked, password_expired AS expired, \
              COALESCE(password_lifetime, @@GLOBAL.default_password_lifetime) AS lifetime, ssl_type AS ssl_type, \
              EXISTS (SELECT 1 FROM mysql.role_edges WHERE from_user = '{KILL_ROLE}' AND to_user = user AND to_host = host) AS kill_role, \
+             (user, host) IN (SELECT user, host FROM mysql.default_roles) AS default_role, \
              user_attributes->>'$.metadata.{GROUP_MARK_ATTRIBUTE}' AS mark \
              FROM mysql.user HAVING user IN ({names}) OR mark IS NOT NULL ORDER BY user, host"
         ),
@@ -278,6 +281,7 @@ fn parse_account(row: &Row, grants: &[Row]) -> Account {
         needs_certificate: matches!(column_text(row, "ssl_type").as_str(), "X509" | "SPECIFIED"),
         is_marked: row.get("mark").is_some_and(Option::is_some),
         has_kill_role: column_text(row, "kill_role") == "1",
+        has_default_role: column_text(row, "default_role") == "1",
         granted,
         user,
         host,

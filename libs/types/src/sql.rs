@@ -3,6 +3,10 @@
 /// The MySQL role with which the controllers and sidecars kill an administrator's session. It is active only for that statement.
 pub const KILL_ROLE: &str = "bloodraven_kill";
 
+/// The controllers' default role, which has no privileges. A session with an active role checks its privileges without the lock
+/// that a waiting `CREATE USER` holds. Any other session could neither read the semi-sync variables nor release that statement.
+pub const SESSION_ROLE: &str = "bloodraven_session";
+
 /// The global privileges with which a sidecar lists, rotates and purges binary logs, finds their readers, and stops a receiver.
 pub const PURGE_PRIVILEGES: &[&str] = &[
     "BINLOG_ADMIN",

@@ -103,6 +103,10 @@ done
     say "CREATE ROLE IF NOT EXISTS bloodraven_kill;"
     say "GRANT CONNECTION_ADMIN, SYSTEM_USER ON *.* TO bloodraven_kill;"
     say "GRANT bloodraven_kill TO $controller;"
+    # With an active role, open sessions keep working while an account change waits for a replica.
+    say "CREATE ROLE IF NOT EXISTS bloodraven_session;"
+    say "GRANT bloodraven_session TO $controller;"
+    say "SET DEFAULT ROLE bloodraven_session TO $controller;"
     account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password "${RESET_PASSWORDS:-}"
     say "GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
     # For backups and restores. This account can already read all data through a clone.

@@ -222,6 +222,12 @@ impl Execute for Server {
                     known.has_kill_role |= *account == format!("'{}'@'{}'", known.user, known.host);
                 }
             }
+            ["GRANT", "bloodraven_session", "TO", _] => {}
+            ["SET", "DEFAULT", "ROLE", _, "TO", account] => {
+                for known in &mut self.accounts {
+                    known.has_default_role |= *account == format!("'{}'@'{}'", known.user, known.host);
+                }
+            }
             ["GRANT", ..] => {
                 let (list, rest) = sql.trim_start_matches("GRANT ").split_once(" ON ").unwrap();
                 let (place, account) = rest.split_once(".* TO ").unwrap();

@@ -260,6 +260,9 @@ fn account_statements(credentials: &Credentials) -> Vec<String> {
         "CREATE ROLE IF NOT EXISTS bloodraven_kill".to_owned(),
         "GRANT CONNECTION_ADMIN, SYSTEM_USER ON *.* TO bloodraven_kill".to_owned(),
         format!("GRANT bloodraven_kill TO '{controller}'@'%'"),
+        "CREATE ROLE IF NOT EXISTS bloodraven_session".to_owned(),
+        format!("GRANT bloodraven_session TO '{controller}'@'%'"),
+        format!("SET DEFAULT ROLE bloodraven_session TO '{controller}'@'%'"),
         format!("GRANT EVENT ON {CONTROLLER_SCHEMA}.* TO '{controller}'@'%'"),
         format!(
             "GRANT {REPLICATION_PRIVILEGES} ON *.* TO '{}'@'%'",

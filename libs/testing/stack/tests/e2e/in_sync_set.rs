@@ -6,6 +6,7 @@ use bloodraven_stack::{Component, RunningLedger, Stack, StackOptions};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 use bloodraven_types::enums::EmergencyWaitReason;
+use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
 use crate::fleet::handover::terminate;
@@ -231,5 +232,18 @@ async fn a_stopped_replica_is_not_waited_for() -> TestResult {
     stack.start_server(ORD).await?;
     assert_eq!(loaded.fail_over(&before).await?, PDX);
     loaded.boot(IAD).await?;
+    loaded.finish().await
+}
+
+/// An account change that waits for dead replicas blocks all logins, and is released through a session that is already open.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_account_change_is_released() -> TestResult {
+    let loaded = Loaded::start(two_sites("pair-account").with_network()).await?;
+    let mut session = loaded.stack.lab().mysql(IAD).await?;
+    let cut = loaded.lose_node(PDX).await?;
+    tokio::time::timeout(SCENARIO_TIMEOUT, session.query_drop("CREATE USER auditor")).await??;
+    loaded.wait_until_alone().await?;
+    drop(cut);
+    loaded.boot(PDX).await?;
     loaded.finish().await
 }
