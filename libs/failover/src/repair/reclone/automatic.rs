@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{ReclonePhase, RecoveryState};
+use bloodraven_types::enums::{ConvergenceReason, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::observation::ServerObservation;
@@ -140,9 +140,9 @@ fn has_transactions(status: &SiteStatus) -> bool {
 /// Creates the record of an automatic reclone, unless the live responses contradict the status.
 pub fn new_reclone(group: &Group, request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Option<Reclone> {
     let failed = last_failure(group);
-    (survey.is_deferred
-        || is_automatic(group) && (survey.is_empty || may_discard(group, &request.site, &survey.errant)))
-    .then(|| Reclone {
+    let is_needed = !survey.errant.is_empty() || fitness::status_of(group, &request.site).is_some_and(only_lacks_logs);
+    let is_disposable = is_needed && check_disposable(group, &request.site, &survey.errant).is_ok();
+    (survey.is_deferred || is_automatic(group) && (survey.is_empty || is_disposable)).then(|| Reclone {
         automatic_retries: Some(count_retries(group)),
         // The donor shows that an earlier clone has dropped the site's data.
         donor: failed
@@ -190,8 +190,13 @@ pub fn check_evidence(group: &Group, site: &SiteName, survey: &Survey, tables: &
     let has_no_tables = tables
         .get(site)
         .is_some_and(|own| own.innodb.is_empty() && own.uncloneable.is_empty());
-    let is_new = survey.is_empty && has_no_tables;
-    if !is_new && !may_discard(group, site, &survey.errant) {
+    // Tables without any transaction were loaded outside replication.
+    let may_discard = match survey.is_empty {
+        true if has_no_tables => true,
+        true if survey.errant.is_empty() => false,
+        true | false => check_disposable(group, site, &survey.errant).is_ok(),
+    };
+    if !may_discard {
         return Err(DataLoss::NeedsRequest);
     }
     let fuller = find_fuller_tables(group, site, tables).unwrap_or_default();
@@ -262,6 +267,7 @@ fn check_request(group: &Group, request: &RecloneRequest, owner: &str) -> Result
         _ if deferred::awaits_reclone(group, site) => {}
         Some(Ok(errant)) => check_disposable(group, site, &errant)?,
         None if status.gtid_executed.as_ref().is_some_and(String::is_empty) => {}
+        None if only_lacks_logs(status) => check_disposable(group, site, &GtidSet::new())?,
         Some(Err(_)) | None => return Err(Obstacle::HasData),
     }
     let address = Some(format!("{}:{}", spec.host, spec.port));
@@ -301,11 +307,12 @@ fn prefers_clone(group: &Group, site: &SiteName, server: ServerUuid) -> bool {
         && last_failure(group).is_none_or(|failed| failed.server_uuid != server)
 }
 
-fn may_discard(group: &Group, site: &SiteName, errant: &GtidSet) -> bool {
-    !errant.is_empty() && check_disposable(group, site, errant).is_ok()
+/// Whether the site only needs transactions that were purged. The old data of a delayed replica is what it is kept for.
+fn only_lacks_logs(status: &SiteStatus) -> bool {
+    status.source_convergence_reason == Some(ConvergenceReason::TransactionsPurged) && status.source_delay_seconds == 0
 }
 
-/// Proves that a diverged site has nothing that the primary lacks, apart from a saved tail that was never acknowledged.
+/// Proves that a site has nothing that the primary lacks, apart from a saved tail that was never acknowledged.
 fn check_disposable(group: &Group, site: &SiteName, errant: &GtidSet) -> Result<(), Obstacle> {
     let tail = errant.without(GIVEN_UP.as_uuid());
     if !tail.is_empty() {

@@ -181,7 +181,7 @@ fn request_message(group: &Group, begun: &Reclone) -> String {
             format!("recloning site \"{site}\" to give it the restored data")
         }
         (0, _) if begun.automatic_retries.is_some() => {
-            format!("cloning site \"{site}\" automatically, because it is empty")
+            format!("cloning site \"{site}\" automatically, because it is empty or needs purged binary logs")
         }
         (_, Some(set)) if begun.automatic_retries.is_some() => {
             format!("recloning site \"{site}\" automatically; its errant transactions were never acknowledged: {set}")

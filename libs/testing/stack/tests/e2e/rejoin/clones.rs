@@ -70,3 +70,25 @@ async fn a_server_with_tables_is_not_cloned() -> TestResult {
     wait_for_event(&stack, "RecloneFailed", "may exist nowhere else").await?;
     as_root(&stack, ORD, &["TABLE app.restored"]).await
 }
+
+/// A replica that returns after the logs that it needs were purged is recloned.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_needs_purged_logs_is_recloned() -> TestResult {
+    let stack = start_group(automatic("purged-replica")).await?;
+    stack.lab().stop(&mysqld(ORD)).await?;
+    insert(&stack, IAD, 1).await?;
+    let mut root = stack.lab().mysql(IAD).await?;
+    // A log that is being sent to a replica cannot be purged.
+    eventually("purged binary logs", WAIT_TIMEOUT, async || {
+        root.query_drop("FLUSH BINARY LOGS; PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY")
+            .await?;
+        let is_purged = "SELECT 1 WHERE GTID_SUBSET(@@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged)";
+        Ok(root.query_first::<u8, _>(is_purged).await?)
+    })
+    .await?;
+    stack.start_server(ORD).await?;
+    wait_for_event(&stack, "RecloneRequested", "needs purged binary logs").await?;
+    assert_rejoined(&stack).await?;
+    assert_eq!(count_rows(&stack, ORD).await?, 2);
+    Ok(())
+}
