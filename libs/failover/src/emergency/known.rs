@@ -196,7 +196,7 @@ pub(super) fn required_transactions(survey: &Survey<'_>) -> GtidSet {
     // acknowledged.
     let without_quorum = || {
         let (site, server) = lost_primary(survey)?;
-        let in_force = survey.group.status.semi_sync.as_ref()?.in_force;
+        let in_force = (survey.group.status.semi_sync.as_ref()).and_then(|status| status.in_force);
         let was_promised = survey.group.spec.wait_count().is_some() || Some(in_force?.server_uuid) == server;
         was_promised.then(|| durability::possible_ackers(survey.group, site))
     };

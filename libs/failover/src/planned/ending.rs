@@ -61,6 +61,10 @@ pub(super) fn end_run(group: &Group, mut run: PlannedFailover, end: RunEnd, now:
                 ..ClaimStatus::default()
             };
         }
+        if let Some(promotion) = run.promotion.as_ref().filter(|_| naming.is_some()) {
+            // If the target was opened, it was with the run's count, so a failover may still replace it.
+            durability::record_promotion(group, status, promotion.target_server_uuid, []);
+        }
         status.unconfirmed_promotion = naming.or_else(|| follow_up::unconfirmed_target(group));
         let after = group.with_status((**status).clone());
         status.unattributed_fence = follow_up::unattributed_fence(&after);

@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use bloodraven_types::annotation::{TERMINATING_PRIMARY, TERMINATING_SITES};
 use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::record::DragonflySettings;
 use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
 
-use crate::durability;
+use crate::durability::{self, Quorum};
+use crate::fitness;
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};
 use crate::status::availability;
@@ -52,11 +54,19 @@ pub fn is_terminating(group: &Group, site: &SiteName) -> bool {
 /// Whether commits may wait for a terminating replica, although the group can do without it. The topology manager is then about
 /// to remove it from the in-sync set, or to lower the wait count.
 fn is_awaited_member(group: &Group, primary: &SiteName, site: &SiteName) -> bool {
+    let others: Vec<_> = durability::available_members(group, primary).collect();
+    let fit = (others.iter()).filter(|other| fitness::is_fit(group, &other.name, SiteJob::Acknowledger));
+    let fit = fit.count();
+    // An unfit member acknowledges, which keeps the count up, but it cannot vouch for the one that leaves.
+    let will_change = |quorum: Quorum| {
+        let count = quorum.wait_count as usize;
+        quorum.ackers.contains(site) && (fit >= count || others.len() < count)
+    };
     is_terminating(group, site)
         && !is_terminating(group, primary)
         && durability::may_change_count(group)
         && !durability::lacks_ackers_without(group, site)
-        && durability::observed_quorum(group, primary).is_some_and(|quorum| quorum.ackers.contains(site))
+        && durability::observed_quorum(group, primary).is_some_and(will_change)
 }
 
 /// The deployment holds that a planned failover waits for. No hold can keep a terminating primary running.

@@ -15,7 +15,7 @@ use crate::support::{set_delay, writable_sites};
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 
 fn semi_sync_options(hint: &str) -> StackOptions {
-    options(hint).with_network()
+    options(hint).with_semi_sync().with_network()
 }
 
 /// Writes 20 rows that only the DisasterRecovery site receives and acknowledges, then kills the primary.
@@ -180,14 +180,16 @@ async fn no_site_is_promoted_that_could_not_commit() -> TestResult {
     Ok(())
 }
 
-/// A group that was deleted and applied again has no record of its acknowledgers, so every eligible site counts as one.
+/// A group that was deleted and applied again cannot know that commits waited. An administrator's choice keeps what any site has.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_record_every_site_may_have_acknowledged() -> TestResult {
+async fn without_a_record_the_primary_may_have_been_alone() -> TestResult {
     let stack = start(semi_sync_options("reapplied")).await?;
     let manifest = delete_group(&stack).await?;
     lose_primary_with_target_behind(&stack).await?;
     stack.kubectl(["apply", "--filename", &manifest]).await?;
 
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::AckersSilent, "is alone").await?;
+    run(&stack, "choose orders pdx --accept-loss").await?;
     wait_for_promotion(&stack, PDX).await?;
     assert_eq!(count_rows(&stack, PDX).await?, 20);
     Ok(())
@@ -198,7 +200,7 @@ async fn without_a_record_every_site_may_have_acknowledged() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
     let stack = start(semi_sync_options("unseen-acker")).await?;
-    stack.lab().kill(&mysqld(ORD)).await?;
+    let cut = stack.network()?.isolate(ORD);
     wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
     })
@@ -208,8 +210,7 @@ async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
     })
     .await?;
     stack.stop(Component::TopologyManager).await?;
-    stack.lab().start(&mysqld(ORD)).await?;
-    reconfigure(&stack, ORD, "SET GLOBAL rpl_semi_sync_replica_enabled = ON").await?;
+    drop(cut);
     lose_primary_with_target_behind(&stack).await?;
     stack.lab().pause(&mysqld(ORD)).await?;
     stack.start(Component::TopologyManager).await?;
@@ -225,7 +226,7 @@ async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
 /// A candidate that no replica could log in to is not promoted, and the conditions stay current during the wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
-    let stack = start(options("locked-account")).await?;
+    let stack = start(options("locked-account").with_semi_sync()).await?;
     let user = replica_status(&stack, PDX, "Source_User").await?;
     as_root(&stack, IAD, &[&format!("ALTER USER '{user}'@'%' ACCOUNT LOCK")]).await?;
     catch_up(&stack, PDX, IAD).await?;
@@ -238,7 +239,13 @@ async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
 /// A candidate that has purged transactions which its only acknowledger lacks is not promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
-    let stack = start(options("purged-candidate").with_manual_rejoin().with_network()).await?;
+    let stack = start(
+        options("purged-candidate")
+            .with_semi_sync()
+            .with_manual_rejoin()
+            .with_network(),
+    )
+    .await?;
     let _behind = stack.network()?.delay_replica(ORD, FOREVER);
     insert(&stack, IAD, 3).await?;
     catch_up(&stack, PDX, IAD).await?;
@@ -252,7 +259,7 @@ async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
 /// A site that has skipped rows under a filter is not promoted, although the filter and the group's status are gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn skipped_rows_are_remembered_without_the_status() -> TestResult {
-    let stack = start(options("kept-problems")).await?;
+    let stack = start(options("kept-problems").with_semi_sync()).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (app)").await?;
     wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     insert(&stack, IAD, 1).await?;

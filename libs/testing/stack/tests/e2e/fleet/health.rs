@@ -49,7 +49,7 @@ async fn full_volumes_of_the_replicas_are_named() -> TestResult {
     let Some(volume) = Volume::mount(1200)? else {
         return Ok(());
     };
-    let stack = start(options("replicas-full").with_spec("durability", json!("SemiSync"))).await?;
+    let stack = start(options("replicas-full").with_semi_sync()).await?;
     for site in [PDX, ORD] {
         volume.take_data_of(&stack, site).await?;
         wait_for_commit(&stack, IAD).await?;
@@ -111,7 +111,7 @@ async fn a_continuously_committing_target_is_promoted() -> TestResult {
 /// failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_the_replicas_have_is_released() -> TestResult {
-    let stack = start(options("missed-ack")).await?;
+    let stack = start(options("missed-ack").with_semi_sync()).await?;
     stack.stop(Component::TopologyManager).await?;
     for site in [PDX, ORD] {
         reconfigure(&stack, site, "SET GLOBAL rpl_semi_sync_replica_enabled = OFF").await?;

@@ -67,7 +67,7 @@ async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
 /// replicates again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_site_is_left_alone() -> TestResult {
-    let stack = start(options("pause")).await?;
+    let stack = start(options("pause").with_semi_sync()).await?;
     assert_eq!(
         plugin(&stack, &["pause", "orders", IAD]).await?.0,
         Some(1),

@@ -63,7 +63,7 @@ async fn readiness_follows_the_controllers() -> TestResult {
 /// and its promise holds.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_sites() -> TestResult {
-    let stack = start(options("ready-sites")).await?;
+    let stack = start(options("ready-sites").with_semi_sync()).await?;
     let steady = wait_until_lossless(&stack).await?;
     assert_holds_for("the same condition", Duration::from_secs(5), async || {
         insert(&stack, IAD, 50).await?;
@@ -112,7 +112,7 @@ async fn readiness_follows_the_sites() -> TestResult {
 /// primary dies anyway, the history counts the outage until the first commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_accounts() -> TestResult {
-    let stack = start(options("ready-accounts")).await?;
+    let stack = start(options("ready-accounts").with_semi_sync()).await?;
     let user = replica_status(&stack, PDX, "Source_User").await?;
     let change = async |statements: &[&str], evidence: &str| {
         as_root(&stack, IAD, statements).await?;
@@ -170,7 +170,7 @@ async fn readiness_follows_the_accounts() -> TestResult {
 /// A primary that refuses new connections is not reported as healthy, although the probes still reach it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_at_its_connection_limit_is_reported() -> TestResult {
-    let stack = start(options("ready-full")).await?;
+    let stack = start(options("ready-full").with_semi_sync()).await?;
     let mut root = stack.lab().mysql(IAD).await?;
     let _session = application(&stack, IAD).await?;
     root.query_drop("SET GLOBAL max_connections = 2").await?;

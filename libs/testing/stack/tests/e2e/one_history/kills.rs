@@ -218,7 +218,7 @@ async fn a_dump_does_not_cut_a_fetch_short() -> TestResult {
 /// not kill it. spec: X-AUTH-01
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_lock_of_root_does_not_block_commits() -> TestResult {
-    let options = options("role-lock");
+    let options = options("role-lock").with_semi_sync();
     let stack = start(options.with_spec("semiSync", json!({ "waitCount": 2 }))).await?;
     let mut holder = lock_as_root(&stack, ORD, ROLE_LOCK).await?;
     fail_over_to(&stack, PDX).await?;

@@ -167,7 +167,7 @@ async fn log_logins(stack: &Stack) -> TestResult {
 /// Under `SemiSync`, a site whose `init_connect` would block its acknowledgers is promoted only once that is cleared.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_would_block_commits_is_named() -> TestResult {
-    let stack = start(options("init-blocks")).await?;
+    let stack = start(options("init-blocks").with_semi_sync()).await?;
     log_logins(&stack).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_emergency_wait_reason(&stack, AckersSilent, "SET GLOBAL init_connect = ''").await?;

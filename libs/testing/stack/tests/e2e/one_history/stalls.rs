@@ -21,7 +21,7 @@ async fn has_kept_its_role(stack: &Stack) -> TestResult<bool> {
 /// Replication links that are reset or cut for a while cost neither a failover nor the waiting commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_replication_links_do_not_fence_the_primary() -> TestResult {
-    let stack = start(options("no-acks").with_network()).await?;
+    let stack = start(options("no-acks").with_semi_sync().with_network()).await?;
     for fault in [LinkFault::Reset, LinkFault::Cut] {
         let broken = stack.network()?.disturb_replicas_of(IAD, fault);
         wait_for_site(&stack, PDX, "disconnected", |status| !status.replicating).await?;
@@ -115,7 +115,7 @@ async fn assert_recovers_from_full_primary(stack: &Stack, interval: Duration) ->
 /// Replicas get back into a primary whose waiting commits have filled `max_connections`.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_waiting_commits_fill_the_primary() -> TestResult {
-    let stack = start(options("full")).await?;
+    let stack = start(options("full").with_semi_sync()).await?;
     assert_recovers_from_full_primary(&stack, Duration::from_millis(33)).await?;
     Ok(stack.down().await?)
 }

@@ -7,7 +7,7 @@ use super::*;
 /// A primary whose `CREATE USER` waits for acknowledgers that cannot log in is killed, and writes resume after its restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_recovers_from_a_blocked_account_change() -> TestResult {
-    let stack = start_group(options("account-waits")).await?;
+    let stack = start_group(options("account-waits").with_semi_sync()).await?;
     let (mut writer, mut root) = (stack.lab().mysql(IAD).await?, stack.lab().mysql(IAD).await?);
     for replica in [PDX, ORD] {
         stack.lab().kill(&mysqld(replica)).await?;
