@@ -67,9 +67,10 @@ impl WorldState {
                 "guard",
                 "fencing because no sidecar holds the guard lock",
                 |server| {
-                    server
-                        .offline_before_guard
-                        .get_or_insert(server.mysqld.variables.offline_mode);
+                    if server.offline_before_guard.is_none() {
+                        server.offline_before_guard = Some(server.offline_mode);
+                        server.waited_before_guard = server.required_acknowledgements().is_some();
+                    }
                     server.go_offline();
                     // Kill the sessions that may still write first. Otherwise a client could receive an acknowledgement for
                     // a commit that only this site has.
@@ -87,7 +88,26 @@ impl WorldState {
             );
         }
         self.handle_guard_result(&site);
+        self.undo_unfinished_fence(&site);
         self.schedule(now + GUARD_POLL_INTERVAL, |_| Arrival::Guard(site));
+    }
+
+    /// Restores the settings after a fence that has failed, once a sidecar holds the guard lock again.
+    fn undo_unfinished_fence(&mut self, site: &SiteName) {
+        let is_due = self.servers.get(site).is_some_and(|server| {
+            server.offline_before_guard.is_some()
+                && !(server.frozen || server.read_only || server.mysqld.is_connected(GUARD_SESSION))
+                && server.guarded_until.max(server.guard_deadline) > self.now
+        });
+        if is_due {
+            self.change(site.as_str(), |server| {
+                if server.waited_before_guard {
+                    server.switch_semi_sync(true);
+                }
+                server.offline_mode = server.offline_before_guard.take().unwrap_or(false);
+                server.mysqld.set_immediately(Variable::EventScheduler, true);
+            });
+        }
     }
 
     /// Handles the result of the guard's fence. On success, restores the other settings; on failure, kills the blocking

@@ -128,6 +128,8 @@ pub struct Server {
     pub(crate) xa_session: Option<u64>,
     /// The value of `offline_mode` to restore after the guard's fence.
     pub(crate) offline_before_guard: Option<bool>,
+    /// Whether commits waited for acknowledgements before the guard's fence.
+    pub(crate) waited_before_guard: bool,
     /// Whether the session that holds the role lock can be killed.
     pub role_lock_holder_killable: bool,
     /// Commits that are waiting for semi-sync acknowledgements.
@@ -192,6 +194,7 @@ impl Server {
             guard_deadline: Duration::ZERO,
             xa_session: None,
             offline_before_guard: None,
+            waited_before_guard: false,
             role_lock_holder_killable: true,
             waiting: Vec::new(),
             flushing: Vec::new(),

@@ -187,7 +187,8 @@ impl DatabaseSession for SimSession {
             activity.gtid_executed = server.reported_gtid_set();
         })
         .await?;
-        if (self.world.state()).overlooks_commits_in_progress(self.world.process_name()) {
+        // The release of a commit that has waited for long needs this set too, and is no part of the mutants.
+        if activity.waiting.is_none() && (self.world.state()).overlooks_commits_in_progress(self.world.process_name()) {
             activity.in_progress.clear();
         }
         Ok(activity)
