@@ -54,6 +54,8 @@ impl WorldState {
 
     /// Restarts a site's server.
     pub fn restart_server(&mut self, site: &str) {
+        // A statement that has just completed did so under the locks that the restart releases.
+        self.advance_servers();
         self.mark_disturbed(site);
         let now = self.now();
         self.history.made_writable_manually.remove(&SiteName::new(site));

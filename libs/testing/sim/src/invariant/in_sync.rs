@@ -39,7 +39,15 @@ impl WorldState {
         let is_emergency = self.is_emergency_in_phase(site, EmergencyPhase::Promoting);
         let was_heard = self.history.observed.get(&(PROBER, term.site.clone())) > Some(&self.history.acknowledged_at);
         let has_written = self.history.acknowledged.len() > term.first_write;
-        if is_emergency && term.site != *site && has_written && self.recorded_count(&term.site) == 0 && !was_heard {
+        // A target that was lost in its promotion has the count from then on, although it may never have been opened.
+        let is_last = (self.api.group().status.lineage.first()).is_none_or(|last| last.site == term.site);
+        if is_emergency
+            && is_last
+            && term.site != *site
+            && has_written
+            && self.recorded_count(&term.site) == 0
+            && !was_heard
+        {
             let detail = format!(
                 "\"{site}\" replaced \"{}\", which was alone and has not responded",
                 term.site
