@@ -95,9 +95,7 @@ pub struct MysqlFailoverGroupSpec {
     /// Limits on replication lag, data loss and commit stalls.
     #[serde(default)]
     pub replication: ReplicationSpec,
-    /// When a commit is acknowledged to the client. If unset: once a replica has also received it, while there is one.
-    /// `SemiSync`: the same, but writes stop while there is none. Neither loses an acknowledged write in an automatic
-    /// failover. `Async`: once the primary has it, so an emergency failover may lose writes.
+    /// When a commit is acknowledged to the client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
     /// How many sites must receive a write before it is acknowledged.

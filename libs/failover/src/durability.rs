@@ -34,7 +34,7 @@ use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, Si
 
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
-use crate::planned::termination::is_terminating;
+use crate::view::work::is_terminating;
 
 pub use counts::{
     available_members, floor, has_outdated_sidecar, in_force, is_alone, is_leaving, is_waived, may_change_count,

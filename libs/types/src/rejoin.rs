@@ -7,7 +7,8 @@ use crate::ids::RunId;
 use crate::time::Timestamp;
 
 /// With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
-/// provably never acknowledged. The default is `Manual`, which discards nothing without a request.
+/// provably never acknowledged. `Manual` discards nothing without a request. If unset, it is `Automatic`
+/// unless `durability` or `semiSync.minWaitCount` selects `Async` or a floor above 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RejoinPolicy {
     /// Data is discarded only at an administrator's request.

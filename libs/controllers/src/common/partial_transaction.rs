@@ -54,7 +54,7 @@ pub(crate) async fn drop_partial_transaction<S: DatabaseSession>(
     }
     // A group of two sites has no other server to connect to.
     if let Err(refused @ DatabaseError::Refused { .. }) = session.kill_waiting_appliers().await {
-        tracing::warn!(site = %session.address().site, %refused, "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires the role bloodraven_kill");
+        tracing::warn!(site = %session.address().site, %refused, "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires SYSTEM_USER");
         return Ok(());
     }
     is_still_waiting_after(session, clock, APPLIER_EXIT_TIMEOUT).await?;

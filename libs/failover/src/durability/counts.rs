@@ -7,10 +7,9 @@ use bloodraven_types::{Group, ServerUuid, SiteName, SiteSpec, SiteState};
 use super::opening::pending_promotion;
 use super::{AckDuty, ack_duty, can_replicate, is_acknowledging, is_listed_acker};
 use crate::ownership::claim::{self, Claim};
-use crate::planned::termination::is_terminating;
-use crate::repair::reclone::active_reclone;
 use crate::view::primary;
-use crate::{fitness, restore, standby};
+use crate::view::work::{active_reclone, is_replacing_data, is_terminating};
+use crate::{fitness, standby};
 
 /// Whether an administrator has waived the floor.
 pub fn is_waived(group: &Group) -> bool {
@@ -72,7 +71,7 @@ pub fn member_server(group: &Group, site: &SiteName) -> Option<MemberServer> {
 pub fn may_change_count(group: &Group) -> bool {
     match claim::holder(group) {
         Claim::Free => true,
-        Claim::Other { kind, .. } => kind != ClaimKind::Emergency && !restore::is_replacing_data(group),
+        Claim::Other { kind, .. } => kind != ClaimKind::Emergency && !is_replacing_data(group),
         Claim::Planned { .. } | Claim::Held { .. } => false,
     }
 }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use bloodraven_types::annotation::{TERMINATING_PRIMARY, TERMINATING_SITES};
+use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
@@ -23,6 +23,7 @@ use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};
 use crate::status::availability;
 use crate::view::primary;
+use crate::view::work::is_terminating;
 
 /// The longest delay of a shutdown. It leaves mysqld half of the chart's termination grace period.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,16 +40,6 @@ pub const TARGET_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 pub fn is_primary_terminating(group: &Group) -> bool {
     let primary = primary::observed(group);
     primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
-}
-
-/// Whether the admission controller has seen that the site's pod is terminating.
-pub fn is_terminating(group: &Group, site: &SiteName) -> bool {
-    let sites = [TERMINATING_SITES, TERMINATING_PRIMARY]
-        .into_iter()
-        .filter_map(|name| group.annotation(name));
-    sites
-        .flat_map(|sites| sites.split(','))
-        .any(|name| name == site.as_str())
 }
 
 /// Whether commits may wait for a terminating replica, although the group can do without it. The topology manager is then about

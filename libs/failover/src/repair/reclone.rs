@@ -48,6 +48,7 @@ use crate::ownership::claim::{self, Claim};
 use crate::restore;
 use crate::standby;
 use crate::view::primary;
+pub use crate::view::work::active_reclone;
 
 /// The longest GTID set that the record includes, in bytes (report B07).
 const MAX_GTID_SET_BYTES: usize = 16 * 1024;
@@ -101,15 +102,6 @@ pub enum Progress {
     Failed,
     /// A different server responds.
     Replaced(ServerUuid),
-}
-
-/// The reclone in progress, if any.
-pub fn active_reclone(group: &Group) -> Option<&Reclone> {
-    group
-        .status
-        .reclone
-        .as_deref()
-        .filter(|reclone| !reclone.phase.is_terminal())
 }
 
 /// When a reclone is abandoned. A restore has no time limit, so it shows how long the reclones that complete it may take.

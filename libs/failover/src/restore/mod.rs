@@ -7,20 +7,13 @@
 pub mod deferred;
 pub mod record;
 
-use crate::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
-use bloodraven_types::group::ClaimKind;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{Restore, SavedChannel};
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
-/// Whether `bloodraven-backup` holds the claim for a restore, and may therefore have replaced the data of some sites.
-pub fn is_replacing_data(group: &Group) -> bool {
-    group.status.claim.as_ref().is_some_and(|claim| {
-        claim.kind == Some(ClaimKind::Restore) && claim.holder.as_deref() == Some(RESTORE_CLAIM_HOLDER)
-    })
-}
+pub use crate::view::work::is_replacing_data;
+use crate::view::{primary, recorded};
 
 /// The restore that holds the claim and may have discarded data.
 pub fn unfinished(group: &Group) -> Option<&Restore> {

@@ -3,5 +3,6 @@
 pub mod primary;
 pub mod recorded;
 mod server;
+pub mod work;
 
 pub use server::{InvalidGtidSet, ServerView, points_to};

@@ -54,7 +54,9 @@ vocabulary!(
 );
 
 vocabulary!(
-    /// When a commit is acknowledged to the client (`spec.durability`).
+    /// When a commit is acknowledged to the client. If unset: once a replica has also received it, while there is one.
+    /// `SemiSync`: the same, but writes stop while there is none. Neither loses an acknowledged write in an automatic
+    /// failover. `Async`: once the primary has it, so an emergency failover may lose writes.
     Durability {
         /// Once the primary has it on disk. An emergency failover loses any writes that no other site had received.
         Async,

@@ -38,14 +38,14 @@ fn stored_spec(server: &ApiServer, group: &str) -> Value {
 /// The stored durability, wait count, floor, rejoin policy and loss limit.
 fn protection(server: &ApiServer, group: &str) -> Value {
     let spec = stored_spec(server, group);
-    let (semi_sync, replication) = (&spec["semiSync"], &spec["replication"]);
-    json!([
-        spec["durability"],
-        semi_sync["waitCount"],
-        semi_sync["minWaitCount"],
-        replication["rejoin"],
-        replication["maxDataLossSeconds"]
-    ])
+    let paths = [
+        "/durability",
+        "/semiSync/waitCount",
+        "/semiSync/minWaitCount",
+        "/replication/rejoin",
+        "/replication/maxDataLossSeconds",
+    ];
+    json!(paths.map(|path| spec.pointer(path)))
 }
 
 /// A new group names no durability, and all of its sites are candidates, whether it has three or two.
@@ -170,7 +170,7 @@ fn an_earlier_default_stays_until_it_is_reset(server: &ApiServer) {
 
     let notes = server.install("orders", CHART, &[UNRELATED]).unwrap();
     let spec = stored_spec(server, "orders");
-    assert_eq!(spec["durability"], "Async");
+    assert_eq!(spec.get("durability"), Some(&json!("Async")));
     assert_eq!(roles(&spec), EARLIER_ROLES);
 
     server.follow_notes(&notes);

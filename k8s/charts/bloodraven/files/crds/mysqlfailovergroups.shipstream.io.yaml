@@ -240,7 +240,10 @@ spec:
                     type: integer
                 type: object
               durability:
-                description: When a commit is acknowledged to the client (`spec.durability`).
+                description: |-
+                  When a commit is acknowledged to the client. If unset: once a replica has also received it, while there is one.
+                  `SemiSync`: the same, but writes stop while there is none. Neither loses an acknowledged write in an automatic
+                  failover. `Async`: once the primary has it, so an emergency failover may lose writes.
                 enum:
                 - Async
                 - SemiSync
@@ -375,7 +378,8 @@ spec:
                   rejoin:
                     description: |-
                       With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
-                      provably never acknowledged. The default is `Manual`, which discards nothing without a request.
+                      provably never acknowledged. `Manual` discards nothing without a request. If unset, it is `Automatic`
+                      unless `durability` or `semiSync.minWaitCount` selects `Async` or a floor above 0.
                     enum:
                     - Manual
                     - Automatic

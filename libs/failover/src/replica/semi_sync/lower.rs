@@ -19,12 +19,12 @@ use super::commits::{Commits, Stage, describe_shortfall};
 use super::rules::{acknowledges, members, waits_for};
 use crate::durability;
 use crate::fitness::{self, code};
-use crate::planned::termination::is_terminating;
 use crate::replica::changes::Change;
 use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, Member, Read};
 use crate::replica::record::RecordChange;
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice};
+use crate::view::work::is_terminating;
 
 /// The time between two reads that show whether commits make progress. It exceeds a round trip between distant sites.
 const SECOND_LOOK_DELAY: Duration = Duration::from_millis(200);

@@ -10,12 +10,12 @@ use super::commits::{Commits, Stage, describe_shortfall};
 use super::lower::may_raise;
 use super::rules::{has_barrier, members, waits_for};
 use crate::durability;
-use crate::planned::termination::is_terminating;
 use crate::replica::changes::Change;
 use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, Member, Read};
 use crate::replica::record::{Generation, RecordChange};
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice};
+use crate::view::work::is_terminating;
 
 #[derive(Clone, Debug)]
 pub(super) enum Verification {

@@ -58,7 +58,7 @@ struct Faults {
 impl Script {
     /// Generates the in-sync set's script for a seed.
     pub fn for_in_sync(seed: u64) -> Self {
-        let mut random = Random::new(seed ^ 0x1a_5e7_1a_5e7);
+        let mut random = Random::new(seed ^ 0x001a_5e71_a5e7);
         let has_two_sites = random.chance(400);
         let mut faults = Faults {
             random: random.fork(),

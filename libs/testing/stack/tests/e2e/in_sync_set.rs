@@ -118,7 +118,7 @@ async fn two_sites_survive_the_loss_of_either_node() -> TestResult {
     assert_eq!(loaded.fail_over(&before).await?, PDX);
     drop(cut);
     loaded.boot(IAD).await?;
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }
 
 /// A partition of the primary before its node dies loses none of the writes that clients sent to it meanwhile.
@@ -133,7 +133,7 @@ async fn a_partition_before_a_node_loss_loses_nothing() -> TestResult {
     loaded.fail_over(&before).await?;
     drop(cut);
     loaded.boot(IAD).await?;
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }
 
 /// Three sites fail over twice in a row, the second time to a primary without replicas.
@@ -152,7 +152,7 @@ async fn three_sites_survive_two_primaries() -> TestResult {
     assert_ne!(loaded.fail_over(&before).await?, successor);
     loaded.boot(IAD).await?;
     loaded.boot(&successor).await?;
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }
 
 /// A primary whose replicas die keeps accepting writes and says that it is alone. Once it is lost too, no returning replica
@@ -172,7 +172,7 @@ async fn a_lone_primary_writes_and_is_not_replaced() -> TestResult {
     loaded.boot(IAD).await?;
     loaded.wait_for_writes().await?;
     assert_eq!(stack.active_site().await?, IAD);
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }
 
 /// The hook of either pod of two returns only when commits no longer wait for its server.
@@ -215,7 +215,7 @@ async fn a_waiver_ends_when_a_replica_is_back() -> TestResult {
     stack
         .wait_until("the end of the waiver", SCENARIO_TIMEOUT, has_ended)
         .await?;
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }
 
 /// A replica that was stopped outside Kubernetes' view, and starts only after the primary is lost, does not hold up the failover.
@@ -232,7 +232,7 @@ async fn a_stopped_replica_is_not_waited_for() -> TestResult {
     stack.start_server(ORD).await?;
     assert_eq!(loaded.fail_over(&before).await?, PDX);
     loaded.boot(IAD).await?;
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }
 
 /// An account change that waits for dead replicas blocks all logins, and is released through a session that is already open.
@@ -245,5 +245,5 @@ async fn a_waiting_account_change_is_released() -> TestResult {
     loaded.wait_until_alone().await?;
     drop(cut);
     loaded.boot(PDX).await?;
-    loaded.finish().await
+    Box::pin(loaded.finish()).await
 }

@@ -82,7 +82,7 @@ pub(super) const MEANINGS: &[(&str, &str)] = &[
         "The source was lost while it sent a transaction. Otherwise `STOP REPLICA` would wait for the rest.",
     ),
     (
-        "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires the role bloodraven_kill",
+        "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires SYSTEM_USER",
         "The failover is delayed. `kubectl bloodraven prepare` grants the missing role.",
     ),
     (

@@ -75,19 +75,19 @@ async fn assert_candidates_rejoin(stack: &Stack, needs_sidecars: bool) -> TestRe
 /// Under `SemiSync` and with both hosts gone, the command also replaces the lost sidecar's consent, and waives the floor until a replica is back.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_hosts() -> TestResult {
-    promote_last_site(options("last-hosts").with_semi_sync(), true).await
+    Box::pin(promote_last_site(options("last-hosts").with_semi_sync(), true)).await
 }
 
 /// A default group needs no waiver.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_without_a_floor() -> TestResult {
-    promote_last_site(options("last-default"), true).await
+    Box::pin(promote_last_site(options("last-default"), true)).await
 }
 
 /// Under `Async` and with the sidecars still running, the same command works.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_site_takes_over_from_lost_servers() -> TestResult {
-    promote_last_site(options("last-servers").with_async(), false).await
+    Box::pin(promote_last_site(options("last-servers").with_async(), false)).await
 }
 
 /// Candidates that return empty do not count as acknowledgers, so the last site can commit.
