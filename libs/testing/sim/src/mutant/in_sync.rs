@@ -146,8 +146,7 @@ impl WorldState {
             }
             Mutant::StartTimeReadLate if is_on_primary == Some(true) => {
                 for (site, entry) in &mut record.servers {
-                    let is_renewed = entry.start_time.is_some() && last.servers.get(site) != Some(entry);
-                    if let Some(server) = self.servers.get(&SiteName::new(site)).filter(|_| is_renewed) {
+                    if let Some(server) = self.servers.get(&SiteName::new(site)) {
                         *entry = server.identity();
                     }
                 }

@@ -133,7 +133,7 @@ mutants! {
     SilentMemberDropped "an unreachable member is removed",
     BarrierSkipped "a count is recorded before the members have the barrier",
     BarrierWithoutOwned "the barrier lacks the commits in progress",
-    StartTimeReadLate "a member's start time is read after the barrier",
+    StartTimeReadLate "the members' start times are read when the record is written",
     VerifiedDespiteWrite "a verification is recorded although the generation has changed",
     VerifiedDespiteClaim "a verification is recorded although a failover or a re-assert has reopened the primary",
     LonePrimaryReplaced "a failover assumes that a lone primary's commits waited",

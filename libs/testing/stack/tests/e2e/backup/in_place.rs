@@ -183,7 +183,12 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
 /// Under `SemiSync`, a restore that is killed at each step ends once, and the group then survives the loss of its primary.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
-    let stack = start(options("restore-kills").with_backup(Storage::Directory)).await?;
+    let stack = start(
+        options("restore-kills")
+            .with_semi_sync()
+            .with_backup(Storage::Directory),
+    )
+    .await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 5).await?;
     as_root(&stack, IAD, &[PADDING]).await?;
@@ -313,6 +318,7 @@ async fn writes_do_not_wait_for_the_replicas() -> TestResult {
 async fn a_site_that_misses_a_restore_needs_a_reclone() -> TestResult {
     let stack = start(
         options("restore-paused")
+            .with_semi_sync()
             .with_manual_rejoin()
             .with_backup(Storage::Directory),
     )

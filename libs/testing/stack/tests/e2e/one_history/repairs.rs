@@ -134,9 +134,17 @@ async fn start_with_emptied_memory_table(hint: &str) -> TestResult<Stack> {
     for site in [PDX, ORD] {
         catch_up(&stack, site, IAD).await?;
         stack.lab().stop(&mysqld(site)).await?;
+        let restart = crate::support::now().whole_seconds();
         stack.lab().start(&mysqld(site)).await?;
         insert(&stack, IAD, 1).await?;
         catch_up(&stack, site, IAD).await?;
+        let is_verified = |group: &bloodraven_types::Group| {
+            let entry = group.status.semi_sync.as_ref().and_then(|set| set.servers.get(site));
+            entry.is_some_and(|entry| entry.start_time >= Some(restart))
+        };
+        stack
+            .wait_until("the new start time", WAIT_TIMEOUT, is_verified)
+            .await?;
         stack.wait_until_settled().await?;
     }
     Ok(stack)

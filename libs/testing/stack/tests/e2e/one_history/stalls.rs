@@ -123,7 +123,7 @@ async fn writes_resume_after_waiting_commits_fill_the_primary() -> TestResult {
 /// They also do if the controllers have no administrative port, and compete with five times as many new clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_primary_recovers_without_an_administrative_port() -> TestResult {
-    let stack = Box::pin(Stack::provision(options("full-one-port"))).await?;
+    let stack = Box::pin(Stack::provision(options("full-one-port").with_semi_sync())).await?;
     for index in 0..3 {
         let patch = format!(r#"[{{"op":"remove","path":"/spec/sites/{index}/adminPort"}}]"#);
         stack
