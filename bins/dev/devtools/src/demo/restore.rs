@@ -52,6 +52,9 @@ pub(super) async fn run_demo(workspace: &Workspace) -> Result<Stack> {
         binary_dir: Some(workspace.programs()),
         checkout: Some(workspace.root().to_owned()),
         ..StackOptions::new(&format!("demo-{}", std::process::id()))
+            // The restore must skip transactions that a failover has discarded, which takes a loss.
+            .with_async()
+            .with_manual_rejoin()
             .with_network()
             .with_backup(Storage::S3)
     };
