@@ -271,7 +271,8 @@ fn ongoing_conditions_are_reported() {
     topology.publish_status(&group);
     let mut standing = taken();
     standing.retain(|report| report.contains("true"));
-    let expected = ["NeedsReclone", "Recloning"].map(|what| format!("{what}({PEER:?}, true)"));
+    let mut expected = vec!["UnlimitedLoss(true)".to_owned()];
+    expected.extend(["NeedsReclone", "Recloning"].map(|what| format!("{what}({PEER:?}, true)")));
     assert_eq!(standing, expected);
 
     drop(topology);
