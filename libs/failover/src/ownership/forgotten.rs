@@ -20,7 +20,7 @@ const DEFAULT_OUTAGE_LIMIT: Duration = Duration::from_secs(30);
 /// The highest limit that a TTL can ask for. It is enough to restart the primary's pod.
 const MAX_OUTAGE_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the claim lasts without a renewal while it [blocks writes](is_claim_needed). `None` for a failover's claim, and
+/// How long the claim lasts without a renewal while it blocks writes. `None` for a failover's claim, and
 /// for one that protects data: a restore or a seed leaves sites with partial data, which must never be made writable.
 pub fn outage_limit(claim: &ClaimStatus) -> Option<ConfigDuration> {
     let yields = match claim.kind? {
