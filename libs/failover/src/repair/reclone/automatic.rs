@@ -280,8 +280,10 @@ fn check_request(group: &Group, request: &RecloneRequest, owner: &str) -> Result
     // Such a site would receive the tombstones of the discarded transactions, and pass as sound although it has their rows.
     let may_share_tail = |other: &&SiteStatus| {
         let mut excluded = group.status.semi_sync.iter().flat_map(|record| &record.excluded);
+        // A new topology manager does not know the source of a site that is down, and a failover's first target has none.
+        let is_unknown = other.source_host.is_none() && has_transactions(other);
         other.state == SiteState::Unreachable
-            && other.source_host == address
+            && (other.source_host == address || is_unknown)
             && !excluded.any(|name| name.as_str() == other.name)
     };
     let has_tail = status.divergent_gtid.is_some() && !deferred::awaits_reclone(group, site);
