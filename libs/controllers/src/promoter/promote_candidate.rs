@@ -164,16 +164,27 @@ impl<P: Ports> Promotion<'_, P> {
                 "the target's server_uuid is {}, expected {expected}",
                 target.server_uuid
             );
-            return Err(target_changed(detail));
+            return Err(self.target_changed(detail));
         }
         match target.gtid_executed.parse::<GtidSet>() {
             Ok(executed) if executed.contains(&self.goal) => Ok(()),
             Ok(executed) => {
                 let missing = self.goal.subtract(&executed);
-                Err(target_changed(format!("the target lacks {missing}")))
+                Err(self.target_changed(format!("the target lacks {missing}")))
             }
             Err(error) => Err(self.failed(EmergencyWaitReason::InvalidGTID, error.to_string()).into()),
         }
+    }
+
+    /// The failure for a target that was replaced or has lost transactions. If an earlier attempt may have made it writable, its
+    /// writes are gone with it, so it counts as the lost primary.
+    fn target_changed(&self, detail: String) -> StepError {
+        let reason = if self.may_be_writable {
+            EmergencyWaitReason::TargetUnreachable
+        } else {
+            EmergencyWaitReason::TargetChanged
+        };
+        self.failed(reason, detail).into()
     }
 
     async fn make_writable(
@@ -295,12 +306,6 @@ async fn detach<P: Ports>(
     }
     session.reset_replica_all().await?;
     Ok(DetachResult::Detached(Box::new(session.observe().await?)))
-}
-
-/// The failure for a target that was replaced or has lost transactions. It is not the server that an earlier attempt
-/// may have made writable.
-fn target_changed(detail: String) -> StepError {
-    not_promoted(EmergencyWaitReason::TargetChanged, detail, false).into()
 }
 
 fn not_promoted(reason: EmergencyWaitReason, detail: String, may_be_writable: bool) -> Fact {

@@ -32,6 +32,7 @@ mod grant;
 mod isolated_primary;
 mod last_site;
 mod leading;
+mod lost_volumes;
 mod new_leader;
 mod new_sites;
 mod pace;
