@@ -150,7 +150,7 @@ pub struct Server {
     pub(crate) start_second: u64,
     /// The executed GTID set. Unlike `commits`, it includes transactions from before the simulation.
     pub(crate) executed: GtidSet,
-    /// The part of `executed` that a restore has added with `gtid_purged`.
+    /// The part of `executed` that is in no binary log, because it came with a clone or a restore.
     pub(crate) purged: GtidSet,
     /// The effect of the transactions in `executed`.
     pub(crate) contents: Contents,
@@ -295,8 +295,9 @@ impl Server {
     /// Copies the donor's data and channels, then restarts. The server keeps its own UUID.
     pub(crate) fn become_clone_of(&mut self, donor: &Self, at: Duration) {
         self.executed = donor.executed.clone();
-        self.purged.clone_from(&donor.purged);
-        self.examination.gtid_purged = donor.purged.to_string();
+        // A clone has no binary logs, so it cannot send a replica any transaction that it was given.
+        self.purged = donor.executed.clone();
+        self.examination.gtid_purged = self.purged.to_string();
         self.contents = donor.contents;
         self.without_gtid.clone_from(&donor.without_gtid);
         self.commits.clone_from(&donor.commits);

@@ -49,8 +49,6 @@ enum Obstacle {
     HasData,
     #[error("site \"{0}\" still replicates from it, and must be recloned first")]
     HasReplica(String),
-    #[error("site \"{0}\" is unreachable, may have some of its errant transactions, and would replicate from it again")]
-    HasUnreachableReplica(String),
     #[error("{0}")]
     Refused(String),
 }
@@ -276,19 +274,6 @@ fn check_request(group: &Group, request: &RecloneRequest, owner: &str) -> Result
         others.find(|other| other.state == SiteState::ReadOnly && other.replicating && other.source_host == address)
     {
         return Err(Obstacle::HasReplica(replica.name.clone()));
-    }
-    // Such a site would receive the tombstones of the discarded transactions, and pass as sound although it has their rows.
-    let may_share_tail = |other: &&SiteStatus| {
-        let mut excluded = group.status.semi_sync.iter().flat_map(|record| &record.excluded);
-        // A new topology manager does not know the source of a site that is down, and a failover's first target has none.
-        let is_unknown = other.source_host.is_none() && has_transactions(other);
-        other.state == SiteState::Unreachable
-            && (other.source_host == address || is_unknown)
-            && !excluded.any(|name| name.as_str() == other.name)
-    };
-    let has_tail = status.divergent_gtid.is_some() && !deferred::awaits_reclone(group, site);
-    if let Some(replica) = group.status.sites.iter().find(may_share_tail).filter(|_| has_tail) {
-        return Err(Obstacle::HasUnreachableReplica(replica.name.clone()));
     }
     match decision {
         RequestDecision::Begin => Ok(true),
