@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::emergency;
 use bloodraven_failover::planned::follow_up;
 use bloodraven_types::emergency::{EmergencyFailover, StopProof};
-use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
+use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::lease::Promise;
 use bloodraven_types::{Group, LeaseEpoch, LeaseState, SiteName, SiteRole, WriteLease};
@@ -280,7 +280,7 @@ impl WorldState {
             );
         }
         let from = last.map(|last| last.phase);
-        if !is_valid_transition(from, next.phase) {
+        if !is_valid_transition(from, next.phase) && !last.is_some_and(|last| confirms_promotion_late(last, next)) {
             self.record_violation(
                 Invariant::Phases,
                 format_args!("emergency failover entered {:?} from {from:?}", next.phase),
@@ -361,6 +361,13 @@ impl WorldState {
         };
         of_emergency(before) != of_emergency(after)
     }
+}
+
+/// Whether a target that was lost before it confirmed its promotion is recorded as the primary, while its lease is intact.
+fn confirms_promotion_late(last: &EmergencyFailover, next: &EmergencyFailover) -> bool {
+    (last.phase, next.phase) == (EmergencyPhase::Revoking, EmergencyPhase::Publishing)
+        && last.cause == EmergencyCause::PromotedSiteLost
+        && next.target_server_uuid == last.source_server_uuid
 }
 
 /// Whether an emergency failover may move from phase `from` to phase `to`.
