@@ -137,6 +137,11 @@ fn sustainable_count(
     let commits = evidence.commits()?;
     let has_progressed = commits.gtid_executed != executed_before;
     let waits_for_disk = (commits.waiting.as_ref()).is_some_and(|commit| commit.cause == CommitWait::Storage);
+    let is_silent = |member: &&Member| {
+        let channels = member.server.channels.iter();
+        let mut silences = channels.filter_map(|channel| channel.source_heard_milliseconds);
+        silences.any(|silence| Duration::from_millis(silence) >= patience)
+    };
     Ok(if waits_for_disk && source.waiting == 0 && !has_progressed {
         // A lower count would release no commit, and would rule out the failover that does.
         count
@@ -149,18 +154,17 @@ fn sustainable_count(
         count
     } else if stalled_for >= patience {
         let server = evidence.executed()?.0;
-        let is_heard = |member: &&Member| {
-            let mut silences = member
-                .server
-                .channels
-                .iter()
-                .filter_map(|channel| channel.source_heard_milliseconds);
-            acknowledges(member, server) && silences.all(|silence| Duration::from_millis(silence) < patience)
-        };
+        let is_heard = |member: &&Member| acknowledges(member, server) && !is_silent(member);
         let is_too_slow = fitness::stall_limit(group).is_some_and(|limit| stalled_for >= limit);
         number(responding()?.iter().filter(is_heard).count()).min(count.saturating_sub(is_too_slow.into()))
     } else {
-        number(durability::available_members(group, primary).count())
+        // A replica measures its silence from the start, which is a second or two before a probe sees commits wait.
+        let silent = responding()?.iter().filter(is_silent).count();
+        number(
+            durability::available_members(group, primary)
+                .count()
+                .saturating_sub(silent),
+        )
     })
 }
 
