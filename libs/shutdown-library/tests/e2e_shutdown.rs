@@ -15,6 +15,7 @@ const PRIMARY: &str = "iad";
 const REPLICA: &str = "pdx";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: u64 = 16;
+const RELEASED: &str = "closed the connections of replicas";
 const INSERT: &str = "INSERT INTO app.t VALUES ()";
 
 /// The first `sites` servers, with an empty table.
@@ -40,6 +41,16 @@ async fn require_acknowledgements(lab: &Lab) {
     const SETTINGS: &str = "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, \
                             GLOBAL rpl_semi_sync_source_enabled = ON, GLOBAL read_only = OFF";
     run(lab, PRIMARY, SETTINGS).await;
+}
+
+async fn start_with_acknowledger() -> Lab {
+    const ACKNOWLEDGE: &str =
+        "SET GLOBAL rpl_semi_sync_replica_enabled = ON; STOP REPLICA IO_THREAD; START REPLICA IO_THREAD";
+    let lab = start(2, Some(LIBRARY)).await;
+    run(&lab, REPLICA, ACKNOWLEDGE).await;
+    require_acknowledgements(&lab).await;
+    run(&lab, PRIMARY, INSERT).await;
+    lab
 }
 
 /// Half are applications over TCP, and half are administrators on the Unix socket, whom `offline_mode` would spare.
@@ -206,12 +217,7 @@ async fn a_long_write_does_not_cause_a_crash() {
 #[tokio::test]
 async fn a_replica_receives_the_commits_in_progress() {
     const EXECUTED: &str = "SELECT @@gtid_executed";
-    const ACKNOWLEDGE: &str =
-        "SET GLOBAL rpl_semi_sync_replica_enabled = ON; STOP REPLICA IO_THREAD; START REPLICA IO_THREAD";
-    let lab = start(2, Some(LIBRARY)).await;
-    run(&lab, REPLICA, ACKNOWLEDGE).await;
-    require_acknowledgements(&lab).await;
-    run(&lab, PRIMARY, INSERT).await;
+    let lab = start_with_acknowledger().await;
     lab.pause(&ProcessName::mysql(REPLICA)).await.unwrap();
     let commits = stall_commits(&lab).await;
     signal(&lab, PRIMARY, Signal::SIGTERM);
@@ -219,6 +225,7 @@ async fn a_replica_receives_the_commits_in_progress() {
     lab.resume(&ProcessName::mysql(REPLICA)).await.unwrap();
     let log = wait_for_clean_exit(&lab, PRIMARY).await;
     assert!(log.contains("bloodraven: closed") && !log.contains("kept 0"), "{log}");
+    assert!(!log.contains(RELEASED), "{log}");
     run(&lab, REPLICA, "STOP REPLICA IO_THREAD").await;
 
     lab.start(&ProcessName::mysql(PRIMARY)).await.unwrap();
@@ -228,4 +235,25 @@ async fn a_replica_receives_the_commits_in_progress() {
     run(&lab, REPLICA, "START REPLICA").await;
     signal(&lab, REPLICA, Signal::SIGTERM);
     wait_for_clean_exit(&lab, REPLICA).await;
+}
+
+/// A primary under load does not stay in contact with a replica that has every commit, which would delay a failover.
+#[tokio::test]
+async fn a_replica_that_has_every_commit_is_released() {
+    let lab = start_with_acknowledger().await;
+    let commits = start_commits(connect_clients(&lab).await);
+    let has_rows = async || {
+        Ok((read(&lab, REPLICA, "SELECT IF(COUNT(*) > 100, 'yes', 'no') FROM app.t").await == "yes").then_some(()))
+    };
+    eventually("the load", TIMEOUT, has_rows).await.unwrap();
+    signal(&lab, PRIMARY, Signal::SIGTERM);
+    count_confirmed(commits).await;
+    let log = wait_for_clean_exit(&lab, PRIMARY).await;
+    assert!(log.contains(RELEASED), "{log}");
+
+    run(&lab, REPLICA, "STOP REPLICA IO_THREAD").await;
+    lab.start(&ProcessName::mysql(PRIMARY)).await.unwrap();
+    let written = read(&lab, PRIMARY, "SELECT @@gtid_executed").await;
+    let catch_up = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{written}', 30)");
+    assert_eq!(read(&lab, REPLICA, &catch_up).await, "0");
 }

@@ -1,6 +1,7 @@
-//! As much of the MySQL protocol as one query over the server's Unix socket needs.
+//! As much of the MySQL protocol as short queries over the server's Unix socket need.
 
 use core::fmt;
+use core::str::FromStr;
 use core::time::Duration;
 
 use crate::buffer::{Buffer, CAPACITY};
@@ -12,6 +13,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Without the privilege `PROCESS`, the result is empty.
 const REPLICA_PORTS: &[u8] =
     b"SELECT SUBSTRING_INDEX(host, ':', -1) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
+/// No row without semi-sync. A commit is part of its statement until it is acknowledged.
+const RUNNING_STATEMENTS: &[u8] = b"SELECT (SELECT COUNT(*) FROM information_schema.processlist \
+    WHERE command NOT IN ('Sleep', 'Daemon', 'Connect') AND command NOT LIKE 'Binlog Dump%' AND id <> CONNECTION_ID()) \
+    FROM performance_schema.global_status WHERE variable_name = 'Rpl_semi_sync_source_status' AND variable_value = 'ON'";
 
 /// `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x200 | 0x8000 | 0x8_0000;
@@ -91,18 +96,34 @@ impl Session {
     }
 
     /// The ports from which replicas are connected. Such a session never commits: it ends with its dump of the binary log.
-    pub(crate) fn list_replica_ports(mut self) -> Result<Ports, Error> {
-        let (mut ports, mut packet) = (Ports::EMPTY, [0; CAPACITY]);
-        self.send_command(COM_QUERY, REPLICA_PORTS)?;
+    pub(crate) fn list_replica_ports(&mut self) -> Result<Ports, Error> {
+        let mut ports = Ports::EMPTY;
+        self.query_numbers(REPLICA_PORTS, |port| ports.insert(port))?;
+        Ok(ports)
+    }
+
+    /// The number of clients' statements that have not ended. `None` unless commits wait for acknowledgements.
+    pub(crate) fn count_semi_sync_statements(&mut self) -> Result<Option<u32>, Error> {
+        let mut count = None;
+        self.query_numbers(RUNNING_STATEMENTS, |number| count = Some(number))?;
+        Ok(count)
+    }
+
+    /// Runs a query with one column. Skips the values that are not numbers.
+    fn query_numbers<T: FromStr>(&mut self, query: &[u8], mut each: impl FnMut(T)) -> Result<(), Error> {
+        let mut packet = [0; CAPACITY];
+        self.send_command(COM_QUERY, query)?;
         // The description of the column.
         while !matches!(self.receive(&mut packet)?, [EOF, ..]) {}
         while let [0..EOF, text @ ..] = self.receive(&mut packet)? {
-            if let Some(port) = sys::parse_number(text) {
-                ports.insert(port);
-            }
+            sys::parse_number(text).into_iter().for_each(&mut each);
         }
-        self.send_command(COM_QUIT, &[])?;
-        Ok(ports)
+        Ok(())
+    }
+
+    pub(crate) fn close(mut self) {
+        // The command only keeps an aborted connection out of the error log.
+        let _ = self.send_command(COM_QUIT, &[]);
     }
 
     fn send_command(&mut self, command: u8, argument: &[u8]) -> Result<(), Error> {

@@ -11,6 +11,9 @@
 //! No response can pass a socket that is shut down. So the guarantee depends on no account, lock or timeout, and the server never
 //! has to be killed. The login only spares the replicas, so that they still receive the commits in progress.
 //!
+//! mysqld then waits 8 s if a replica is connected, and its heartbeats would delay a failover for as long. So the replicas are
+//! disconnected too as soon as semi-sync shows that they have acknowledged every commit.
+//!
 //! Two files tell the sidecar about the library: see [`LOADED_SUFFIX`] and [`DISCONNECTIONS`].
 
 #![no_std]
@@ -39,6 +42,9 @@ const LOADED_SUFFIX: &[u8] = b".protected";
 const DISCONNECTIONS: &[u8] = b"/.bloodraven-disconnections";
 /// `SHUTDOWN`, `RESTART` and `CLONE` send their signal before their response.
 const RESPONSE_DELAY: Duration = Duration::from_millis(200);
+/// How often, and at which interval, the library looks for the end of the statements in progress.
+const DRAIN_CHECKS: u32 = 10;
+const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Opened at startup, because a busy server may have no descriptor left. Null in other programs, which inherit `LD_PRELOAD`.
 static DESCRIPTORS: AtomicPtr<c_void> = AtomicPtr::new(core::ptr::null_mut());
@@ -100,14 +106,14 @@ fn start() {
 }
 
 fn disconnect_clients(mut descriptors: Descriptors, is_statement: bool) {
-    let session = Session::open(sockets::find_server_socket(&mut descriptors));
+    let mut session = Session::open(sockets::find_server_socket(&mut descriptors));
     IS_CLOSING.store(true, SeqCst);
     // The census precedes the query, so that it includes the socket of every session that the query returns.
     let census = Census::take(&mut descriptors);
     if is_statement {
         sys::sleep(RESPONSE_DELAY);
     }
-    let replicas = session.and_then(Session::list_replica_ports);
+    let replicas = (session.as_mut().map_err(|error| *error)).and_then(Session::list_replica_ports);
     let spared = replicas.as_ref().unwrap_or(&Ports::EMPTY);
     let (clients, kept) = census.disconnect_all_but(spared, &mut descriptors);
     // Files come last, because the disk may hang.
@@ -120,6 +126,26 @@ fn disconnect_clients(mut descriptors: Descriptors, is_statement: bool) {
     if record_disconnection().is_none() {
         log(format_args!("cannot record the disconnection next to the binary logs"));
     }
+    let Ok(mut session) = session else { return };
+    if kept > 0 && are_all_commits_acknowledged(&mut session) {
+        census.disconnect_all_but(&Ports::EMPTY, &mut descriptors);
+        log(format_args!(
+            "closed the connections of replicas, since every commit is acknowledged"
+        ));
+    }
+    session.close();
+}
+
+/// The clients are disconnected, so no further statement begins.
+fn are_all_commits_acknowledged(session: &mut Session) -> bool {
+    for _ in 0..DRAIN_CHECKS {
+        match session.count_semi_sync_statements() {
+            Ok(Some(0)) => return true,
+            Ok(Some(_)) => sys::sleep(DRAIN_INTERVAL),
+            Ok(None) | Err(_) => break,
+        }
+    }
+    false
 }
 
 fn record_disconnection() -> Option<()> {

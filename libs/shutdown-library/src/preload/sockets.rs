@@ -67,11 +67,11 @@ impl Census {
         (closed, kept)
     }
 
-    /// Excludes the server's own connections, such as a replica's to its source, or one to the system's journal.
+    /// Excludes the server's own connections, such as a replica's to its source, one to the system's journal, or the library's.
     fn was_accepted(&self, socket: c_int) -> bool {
         let has_listener = |own: Address| match own.port() {
             Some(port) => self.listening.contains(port),
-            None => !own.path().is_empty(),
+            None => !own.path().is_empty() && !sys::is_connected_to_self(socket),
         };
         Address::local(socket).is_some_and(has_listener) && !sys::is_listening(socket)
     }

@@ -23,6 +23,7 @@ const AF_INET: u16 = 2;
 const AF_INET6: u16 = 10;
 const SOCK_STREAM: c_int = 1;
 const SOL_SOCKET: c_int = 1;
+const SO_PEERCRED: c_int = 17;
 const SO_RCVTIMEO: c_int = 20;
 const SO_SNDTIMEO: c_int = 21;
 const SO_ACCEPTCONN: c_int = 30;
@@ -228,10 +229,20 @@ impl Drop for File {
 }
 
 pub(crate) fn is_listening(socket: c_int) -> bool {
+    read_option(socket, SO_ACCEPTCONN).is_some_and(|value| value != 0)
+}
+
+/// Whether this process is at the other end of a Unix socket. The credentials begin with the process ID.
+pub(crate) fn is_connected_to_self(socket: c_int) -> bool {
+    read_option(socket, SO_PEERCRED) == Some(getpid())
+}
+
+/// The first integer of a socket option.
+fn read_option(socket: c_int, name: c_int) -> Option<c_int> {
     let (mut value, mut length) = (0, size_of::<c_int>() as u32);
     // SAFETY: The length is that of the value.
-    let result = unsafe { getsockopt(socket, SOL_SOCKET, SO_ACCEPTCONN, &raw mut value, &raw mut length) };
-    result == 0 && value != 0
+    let result = unsafe { getsockopt(socket, SOL_SOCKET, name, &raw mut value, &raw mut length) };
+    (result == 0).then_some(value)
 }
 
 /// The descriptor stays open, so the thread that owns it sees only a lost connection.
