@@ -1,10 +1,10 @@
-//! Site fitness assessment: harmful settings, their lasting effects, lag, and stalled commits.
+//! Site fitness assessment: harmful settings, their lasting effects, and lag.
 
 use std::time::Duration;
 
 use bloodraven_failover::fitness::settings::{Settings, assess};
 use bloodraven_failover::fitness::tables::ComparedTables;
-use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
+use bloodraven_failover::fitness::{self, Tracker, code};
 use bloodraven_failover::lineage::tombstones::tombstones_for;
 use bloodraven_failover::lineage::{History, SiteData};
 use bloodraven_failover::repair::reclone::reservation::Reservation;
@@ -13,75 +13,11 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
-use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, TableInventory, WaitingCommit};
+use bloodraven_types::inspection::{ServerSettings, TableInventory};
 use bloodraven_types::{Group, HolderIdentity, RecloneRequest, SiteRole, SiteState};
 
+use crate::kit::monitor::Monitor;
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
-
-/// A topology manager that polls one group.
-struct Monitor {
-    group: Group,
-    tracker: Tracker,
-    seconds: u32,
-}
-
-impl Monitor {
-    fn new() -> Self {
-        let group = groups::orders();
-        let tracker = Tracker::new(&group);
-        Self {
-            group,
-            tracker,
-            seconds: 0,
-        }
-    }
-
-    /// Simulates a process restart, which only the status survives.
-    fn restart(&mut self) {
-        self.tracker = Tracker::new(&self.group);
-    }
-
-    /// Polls a site that has executed the primary's first `count` transactions, and writes the status.
-    fn poll(&mut self, name: &str, count: u32, settings: ServerSettings, waiting: Option<CommitWait>) {
-        let (now, monotonic) = (at(self.seconds.into()), Duration::from_secs(self.seconds.into()));
-        let mut observation = if name == IAD {
-            servers::primary(name)
-        } else {
-            servers::replica(name)
-        };
-        observation.gtid_executed = gtids(IAD, &format!("1-{count}"));
-        let mut commits = CommitActivity::default();
-        commits.gtid_executed.clone_from(&observation.gtid_executed);
-        commits.waiting = waiting.map(|cause| WaitingCommit::new(7, cause));
-        let inspection = Inspection {
-            commits,
-            settings: Some(settings),
-        };
-        self.tracker
-            .record_probe(&self.group, &site(name), &observation, now, monotonic);
-        self.tracker
-            .record_inspection(&self.group, &site(name), inspection, now, monotonic);
-        let group = self.group.clone();
-        for spec in &group.spec.sites {
-            self.tracker
-                .fill_site_status(&group, spec, groups::status_of(&mut self.group, spec.name.as_str()));
-        }
-    }
-
-    fn poll_healthy(&mut self, name: &str, count: u32) {
-        self.poll(name, count, ServerSettings::default(), None);
-    }
-
-    fn problem_codes(&self, name: &str) -> Vec<String> {
-        let problems = fitness::recorded_problems(&self.group, &site(name));
-        problems.into_iter().map(|problem| problem.code).collect()
-    }
-
-    fn is_failover_due(&self) -> bool {
-        let stall = self.tracker.stalled_primary();
-        stall.is_some_and(|(_, stall)| stall.exceeds_limit(&self.group))
-    }
-}
 
 fn settings_with_filter() -> ServerSettings {
     let mut settings = ServerSettings::default();
@@ -453,118 +389,6 @@ fn a_replica_that_receives_nothing_becomes_stale() {
             "after {seconds} s"
         );
     }
-}
-
-/// A waiting commit leads to a failover only if no commit completes for the whole limit, and only if it waits for
-/// storage.
-#[test]
-fn only_a_persistent_stall_leads_to_a_failover() {
-    for (cause, progress, is_due) in [
-        (CommitWait::Storage, 0, true),
-        (CommitWait::Acknowledgement, 0, false),
-        (CommitWait::Storage, 1, false),
-        (CommitWait::GlobalLock, 0, false),
-    ] {
-        let mut monitor = Monitor::new();
-        for seconds in 0..=10 {
-            assert!(!monitor.is_failover_due(), "{cause:?} before {seconds} s");
-            monitor.seconds = seconds;
-            monitor.poll(IAD, 5 + seconds * progress, ServerSettings::default(), Some(cause));
-        }
-        assert_eq!(monitor.is_failover_due(), is_due, "{cause:?}");
-        assert_eq!(
-            monitor.problem_codes(IAD) == [code::COMMITS_BLOCKED],
-            progress == 0,
-            "{cause:?}"
-        );
-    }
-}
-
-/// The problem of a primary whose commits have waited 2 s for acknowledgements, with `fault` applied before each poll.
-fn describe_missing_acknowledgements(fault: impl Fn(&mut Monitor)) -> String {
-    let mut monitor = Monitor::new();
-    for seconds in 0..=2 {
-        monitor.seconds = seconds;
-        fault(&mut monitor);
-        monitor.poll(IAD, 9, ServerSettings::default(), Some(CommitWait::Acknowledgement));
-    }
-    let problem = fitness::find_problem(
-        &groups::status_of(&mut monitor.group, IAD).problems,
-        code::COMMITS_BLOCKED,
-    );
-    problem.unwrap().message.clone()
-}
-
-/// A primary that waits for a replica with a full disk names that disk, and does not advise writes without a second copy.
-#[test]
-fn a_full_replica_is_named_by_the_primary() {
-    fn hang(monitor: &mut Monitor) {
-        monitor.poll(PDX, 5, ServerSettings::default(), Some(CommitWait::Storage));
-    }
-    let abort = |monitor: &mut Monitor| match monitor.seconds {
-        0 | 1 => hang(monitor),
-        _ => monitor.tracker.record_failed_probe(&site(PDX), Duration::from_secs(2)),
-    };
-    let stop_receiver = |monitor: &mut Monitor| {
-        let status = groups::status_of(&mut monitor.group, PDX);
-        status.replicating = false;
-        status.problems = vec![SiteProblem::new(code::BINARY_LOGS_AT_RISK, &[], "")];
-    };
-    for message in [hang, abort, stop_receiver].map(describe_missing_acknowledgements) {
-        assert!(
-            message.contains("the disk is full or does not respond at \"pdx\";"),
-            "{message}"
-        );
-        assert!(!message.contains("do not arrive"), "{message}");
-    }
-}
-
-/// The disk of a replica that is merely slow, or that never acknowledges, is not blamed for missing acknowledgements.
-#[test]
-fn a_slow_replica_is_not_called_full() {
-    for (name, progress) in [(PDX, 1), (AMS, 0)] {
-        let message = describe_missing_acknowledgements(|monitor| {
-            let count = 5 + monitor.seconds * progress;
-            monitor.poll(name, count, ServerSettings::default(), Some(CommitWait::Storage));
-        });
-        assert!(
-            message.contains("do not arrive") && !message.contains("disk"),
-            "{message}"
-        );
-    }
-}
-
-/// The time that a commit has waited for an acknowledgement or a lock does not count as a wait for the disk.
-#[test]
-fn a_new_cause_restarts_the_stall_limit() {
-    for first in [CommitWait::Acknowledgement, CommitWait::GlobalLock] {
-        let mut monitor = Monitor::new();
-        for seconds in 0..=40 {
-            monitor.seconds = seconds;
-            let cause = if seconds < 30 { first } else { CommitWait::Storage };
-            monitor.poll(IAD, 5, ServerSettings::default(), Some(cause));
-            assert_eq!(monitor.is_failover_due(), seconds == 40, "{first:?} at {seconds} s");
-        }
-    }
-}
-
-/// A reclone is refused when its only donor is a primary whose commits hang, since the clone would wait for them.
-#[test]
-fn a_blocked_primary_cannot_be_a_donor() {
-    let mut monitor = Monitor::new();
-    for seconds in [0, 2] {
-        monitor.seconds = seconds;
-        monitor.poll(IAD, 5, ServerSettings::default(), Some(CommitWait::Acknowledgement));
-    }
-    groups::status_of(&mut monitor.group, FRA).full_copy = Some(FullCopy::Replicated);
-    let request = RecloneRequest::parse("pdx:confirm=orders").unwrap();
-    let mut ask = |has_replica: bool| {
-        groups::status_of(&mut monitor.group, AMS).replicating = false;
-        groups::status_of(&mut monitor.group, FRA).replicating = has_replica;
-        reclone::evaluate_request(&monitor.group, &request, "topology-manager 1")
-    };
-    assert!(matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("only donor")));
-    assert!(matches!(ask(true), RequestDecision::Begin));
 }
 
 /// A server that cannot decrypt a table is neither a target nor a donor, but does not keep a failover from moving away from it.

@@ -4,6 +4,7 @@ pub(crate) mod caches;
 pub(crate) mod emergency;
 pub(crate) mod facts;
 pub(crate) mod groups;
+pub(crate) mod monitor;
 pub(crate) mod replica;
 pub(crate) mod rng;
 pub(crate) mod servers;
