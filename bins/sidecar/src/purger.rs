@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::binary_logs::{self, Needs, Usage};
+use bloodraven_failover::binary_logs::{self, Needs, Plan, Usage};
+use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{BinaryLogs, LocalServer, PurgeBlocker, PurgeSuspect};
 use bloodraven_ports::{Clock, LocalError};
 use bloodraven_types::binary_logs::BinaryLogReport;
@@ -105,23 +106,43 @@ impl<C: Clock> Purger<C> {
             *next_privilege_check = Instant::now() + IDLE_INTERVAL;
         }
         let mut snapshot = self.observe().await?;
+        // A refusal of the other steps is reported only after the purge, which may be what removes its cause.
+        let mut other_steps = Ok(());
         if snapshot.usage.must_rotate() {
-            self.server.rotate_binary_log().await?;
+            other_steps = self.server.rotate_binary_log().await;
             snapshot = self.observe().await?;
         }
-        let (files, usage) = (&snapshot.logs.files, &snapshot.usage);
-        let mut ends = Vec::new();
-        for (next, _) in files.iter().skip(1).take(usage.excess_files()) {
-            ends.push(self.server.gtids_before(next).await?);
-        }
         let needs = Needs::of(self.groups.borrow().as_ref(), &self.site, self.clock.now());
-        let plan = usage.plan(&needs, &ends);
-        if plan.pause_receiver && (snapshot.logs.is_receiving || !usage.is_receiver_paused) {
+        let plan = snapshot.usage.plan(&needs, &self.read_ends(&snapshot).await?);
+        if plan.pause_receiver && (snapshot.logs.is_receiving || !snapshot.usage.is_receiver_paused) {
             tracing::warn!("stopping the receiver, because relay logs have nearly filled the volume");
-            self.server.pause_receiver().await?;
-        } else if !plan.pause_receiver && usage.is_receiver_paused {
-            self.server.release_receiver().await?;
+            other_steps = other_steps.and(self.server.pause_receiver().await);
+        } else if !plan.pause_receiver && snapshot.usage.is_receiver_paused {
+            other_steps = other_steps.and(self.server.release_receiver().await);
         }
+        let purged = self.purge(snapshot, plan).await?;
+        Ok(other_steps.map(|()| purged)?)
+    }
+
+    /// For each file that may be purged, the transactions up to its end. The next file begins with that set. If someone has removed
+    /// or damaged that one, a later file's larger set stands in, which errs towards keeping the log.
+    async fn read_ends(&self, Snapshot { logs, usage }: &Snapshot) -> Result<Vec<GtidSet>, LocalError> {
+        let mut ends = Vec::new();
+        for (position, (file, _)) in logs.files.iter().enumerate().skip(1) {
+            if ends.len() >= usage.excess_files() {
+                break;
+            }
+            match self.server.gtids_before(file).await {
+                Ok(end) => ends.resize(position, end),
+                Err(LocalError::Refused { .. }) if position + 1 < logs.files.len() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(ends)
+    }
+
+    async fn purge(&self, snapshot: Snapshot, plan: Plan) -> Result<(Snapshot, Option<String>), PassError> {
+        let files = &snapshot.logs.files;
         let Some((first_kept, _)) = files.get(plan.purge).filter(|_| plan.purge > 0) else {
             return Ok((snapshot, plan.risk));
         };

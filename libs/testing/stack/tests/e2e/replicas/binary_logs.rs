@@ -1,5 +1,6 @@
 //! Logs never fill a volume.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bloodraven_failover::binary_logs::problems::UNMANAGED;
@@ -89,6 +90,19 @@ impl Scenario {
         let mut root = self.stack.lab().mysql(site).await?;
         let text: Option<String> = root.query_first(format!("SELECT @@GLOBAL.{variable}")).await?;
         Ok(text.unwrap_or_default().parse()?)
+    }
+
+    /// An administrator removes the primary's two oldest logs with `rm`, so MySQL's index still lists them.
+    async fn remove_oldest_logs(&mut self) -> TestResult {
+        as_root(&self.stack, IAD, &["FLUSH LOCAL BINARY LOGS"; 2]).await?;
+        self.write_batch(&[PDX, ORD]).await?;
+        let mut root = self.stack.lab().mysql(IAD).await?;
+        let base: Option<String> = root.query_first("SELECT @@log_bin_basename").await?;
+        let logs: Vec<(String, u64, String)> = root.query("SHOW BINARY LOGS").await?;
+        for (name, ..) in logs.iter().take(2) {
+            std::fs::remove_file(Path::new(base.as_deref().unwrap_or_default()).with_file_name(name))?;
+        }
+        Ok(())
     }
 
     /// An administrator's backup lock and a reader that reads nothing are killed, but only at the end.
@@ -196,7 +210,7 @@ impl Scenario {
 }
 
 /// A group takes three times its volumes' size in binary logs without a stalled commit or an errant transaction, although
-/// sessions block the purge, a replica applies nothing, and a site is down.
+/// logs were removed by hand, sessions block the purge, a replica applies nothing, and a site is down.
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_never_fill_a_volume() -> TestResult {
     let mount = || Volume::mount(VOLUME_MIB);
@@ -204,6 +218,7 @@ async fn logs_never_fill_a_volume() -> TestResult {
         return Ok(());
     };
     let mut scenario = Box::pin(Scenario::start([iad, pdx, ord])).await?;
+    scenario.remove_oldest_logs().await?;
     scenario.blockers_are_killed().await?;
     scenario.an_unknown_lock_holder_is_killed().await?;
     scenario.relay_logs_are_bounded().await?;
