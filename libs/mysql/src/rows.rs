@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use bloodraven_ports::{ApplicationSession, Channel, ServerObservation};
 use bloodraven_types::ServerUuid;
+use bloodraven_types::applier_error;
 use bloodraven_types::text::escape_controls;
 use mysql_async::Row;
 use mysql_async::prelude::FromValue;
@@ -115,7 +116,7 @@ pub(crate) fn has_follow_up_error(channel: &Channel) -> bool {
 pub(crate) fn parse_worker_error(answer: &ResultSets, channel: &str) -> Result<Option<String>, RowParseError> {
     for row in answer.first().into_iter().flatten() {
         if column::<String>(row, "channel_name")? == channel {
-            return last_error(row, "error_number", "error_message");
+            return last_applier_error(row, "error_number", "error_message");
         }
     }
     Ok(None)
@@ -178,7 +179,7 @@ fn parse_channel(row: &Row, heard: &[Row]) -> Result<Channel, RowParseError> {
         io_running: io_running == "Yes",
         sql_running: sql_running == "Yes",
         io_error: last_error(row, "Last_IO_Errno", "Last_IO_Error")?,
-        sql_error: last_error(row, "Last_SQL_Errno", "Last_SQL_Error")?,
+        sql_error: last_applier_error(row, "Last_SQL_Errno", "Last_SQL_Error")?,
         delay_seconds: column::<Option<u64>>(row, "SQL_Delay")?.unwrap_or(0),
         retrieved_gtid_set: column(row, "Retrieved_Gtid_Set")?,
         seconds_behind_source: column(row, "Seconds_Behind_Source")?,
@@ -196,7 +197,13 @@ fn heartbeat_age_ms(channel: &str, heard: &[Row]) -> Result<Option<u64>, RowPars
     Ok(None)
 }
 
-/// An error with its number, such as `1062: Could not execute ...`.
+/// An applier's error with its number, and without the application's data.
+fn last_applier_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, RowParseError> {
+    let (number, message) = (column(row, number)?, display_column(row, message)?);
+    Ok((number != 0).then(|| applier_error::describe(number, &message)))
+}
+
+/// An error with its number, such as `2003: Error connecting to source ...`.
 fn last_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, RowParseError> {
     let number: u64 = column(row, number)?;
     let message = display_column(row, message)?;

@@ -7,6 +7,7 @@
 //! Everything here is plain data. This crate does no IO and has no clock.
 
 pub mod annotation;
+pub mod applier_error;
 pub mod backup;
 pub mod binary_logs;
 pub mod bounds;

@@ -203,11 +203,13 @@ fn parse_channel(row: &Row, configurations: &[Row]) -> Result<ChannelSettings, P
         has_certificate: presents_certificate(row)?,
         ..ChannelSettings::default()
     };
-    for (code, message) in [("last_io_errno", "last_io_error"), ("last_sql_errno", "last_sql_error")] {
-        let code = number(row, code)?;
-        if code != 0 {
-            channel.errors.push(format!("{code}: {}", text(row, message)?));
-        }
+    if let code @ 1.. = number(row, "last_io_errno")? {
+        channel.errors.push(format!("{code}: {}", text(row, "last_io_error")?));
+    }
+    if let code @ 1.. = number(row, "last_sql_errno")? {
+        channel
+            .errors
+            .push(crate::applier_error::describe(code, text(row, "last_sql_error")?));
     }
     for configuration in configurations {
         if text(configuration, "name")? == channel.name {
