@@ -39,6 +39,13 @@ pub(crate) struct Cluster {
     pub(crate) namespace: Option<String>,
 }
 
+/// Arguments of `runbook`.
+#[derive(Debug, Args)]
+pub(crate) struct Runbook {
+    /// The name of an alert, or a link to the runbook from an Event. Default: list the sections.
+    pub(crate) section: Option<String>,
+}
+
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
@@ -72,6 +79,8 @@ pub(crate) enum Verb {
     Cancel(Cancel),
     /// Explain why a failover is waiting, deferred, refused or held, and what to do next.
     Explain(Explain),
+    /// Print the runbook's section for an alert.
+    Runbook(Runbook),
     /// List a group's runs that are recorded on the bus, or show the messages of one run.
     Runs(Runs),
     /// Acknowledge the automation hold after you have repaired the sites manually.

@@ -208,10 +208,11 @@ serviceMonitor:
   interval: 15s
   labels: {}
 prometheusRule:
-  enabled: false
+  enabled: null
   labels: {}
-  # URL of your copy of the runbook (k8s/runbook.md). The alert name is appended in lowercase as the anchor.
-  runbookUrl: k8s/runbook.md
+  # URL of the runbook (k8s/runbook.md). The alert name is appended in lowercase as the anchor. A released chart has the URL
+  # of its release. Without one, each alert has the command that prints its section instead of a link.
+  runbookUrl: ""
   # When MysqlBackupTooOld and MysqlBackupVerificationTooOld fire. The defaults suit daily schedules.
   maxBackupAgeHours: 36
   maxVerificationAgeHours: 72

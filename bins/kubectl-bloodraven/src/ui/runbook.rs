@@ -1,11 +1,11 @@
-//! The runbook, embedded so that its links work offline and match this release.
+//! The runbook as the web console shows it.
 
 use std::collections::BTreeMap;
 
 use pulldown_cmark::{Event, Options, Parser, Tag};
 use serde_json::{Value, json};
 
-const RUNBOOK: &str = include_str!("../../../../k8s/runbook.md");
+use crate::runbook::{self, anchor};
 
 /// Each section by its anchor. A section is a tree of elements, because the page never parses markup.
 pub(super) fn sections() -> BTreeMap<String, Value> {
@@ -13,26 +13,12 @@ pub(super) fn sections() -> BTreeMap<String, Value> {
         let children = nodes(&mut Parser::new_ext(text, Options::ENABLE_TABLES));
         (anchor(title), json!({ "title": title, "children": children }))
     };
-    split().map(parse).collect()
+    runbook::sections().map(parse).collect()
 }
 
 /// A link such as `k8s/runbook.md#mysqlfailedover`, with the title of its section.
 pub(super) fn titled_link(link: &str) -> Value {
-    let wanted = link.rsplit('#').next().unwrap_or_default();
-    let title = split().map(|(title, _)| title).find(|title| anchor(title) == wanted);
-    json!({ "link": link, "title": title.unwrap_or(link) })
-}
-
-/// The title and text of each section.
-fn split() -> impl Iterator<Item = (&'static str, &'static str)> {
-    RUNBOOK
-        .split("\n## ")
-        .skip(1)
-        .filter_map(|section| section.split_once('\n'))
-}
-
-fn anchor(title: &str) -> String {
-    title.to_lowercase().replace(' ', "-")
+    json!({ "link": link, "title": runbook::find(link).map_or(link, |(title, _)| title) })
 }
 
 /// Reads up to the end of the enclosing element.

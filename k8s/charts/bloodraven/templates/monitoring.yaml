@@ -55,7 +55,11 @@ spec:
   {{- range $default, $hours := dict "36" .Values.prometheusRule.maxBackupAgeHours "72" .Values.prometheusRule.maxVerificationAgeHours }}
   {{- $rules = replace (printf "> %s * 3600" $default) (printf "> %d" (mul ($hours | default $default) 3600)) $rules }}
   {{- end }}
-  {{- $rules | replace "k8s/runbook.md" .Values.prometheusRule.runbookUrl | nindent 2 }}
+  {{- with .Values.prometheusRule.runbookUrl }}
+  {{- $rules | replace "k8s/runbook.md" . | nindent 2 }}
+  {{- else }}
+  {{- $rules | replace "runbook_url: k8s/runbook.md#" "runbook: kubectl bloodraven runbook " | nindent 2 }}
+  {{- end }}
 {{- end }}
 {{- if .Values.grafanaDashboard.enabled }}
 ---

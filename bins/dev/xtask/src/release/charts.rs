@@ -8,7 +8,7 @@ use bloodraven_server_binaries::{Part, files, helm_binaries, run};
 use bloodraven_tasks::Workspace;
 
 use super::layout::Layout;
-use crate::artifact;
+use crate::artifact::{self, VERSION};
 use crate::prepare::{Build, Prerequisites, prepare};
 
 /// The directories in `k8s/charts`.
@@ -27,7 +27,7 @@ pub(super) fn package(workspace: &Workspace, layout: &Layout) -> anyhow::Result<
             let path = copy.join("values.yaml");
             let values = set_repository(&files::read_text(&path)?, &layout.image_repository())
                 .with_context(|| format!("setting the image in {}/values.yaml", source.display()))?;
-            artifact::write(&path, &values)?;
+            artifact::write(&path, &set_runbook(&values, layout.repository()))?;
             let mut command = Command::new(&helm);
             command.arg("package").arg(&copy);
             run("release", command.arg("--destination").arg(layout.assets()))?;
@@ -67,9 +67,25 @@ fn set_repository(values: &str, repository: &str) -> anyhow::Result<String> {
     Ok(values.replace(DEFAULT_REPOSITORY, &repository_line(repository)))
 }
 
+/// Links the alerts to the runbook of this release.
+fn set_runbook(values: &str, repository: &str) -> String {
+    let line = format!(" runbookUrl: {repository}/blob/v{VERSION}/k8s/runbook.md\n");
+    values.replace(" runbookUrl: \"\"\n", &line)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The alerts of a released chart link to the runbook of its tag.
+    #[test]
+    fn a_released_chart_links_to_its_runbook() {
+        let path = Workspace::find().unwrap().path("k8s/charts/bloodraven/values.yaml");
+        let values = set_runbook(&files::read_text(&path).unwrap(), "https://git.example.com/b");
+        assert!(values.contains(&format!(
+            "runbookUrl: https://git.example.com/b/blob/v{VERSION}/k8s/runbook.md"
+        )));
+    }
 
     /// Setting the image changes exactly one line of each chart's values.
     #[test]
