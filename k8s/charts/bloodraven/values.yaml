@@ -1,4 +1,5 @@
 # All values and their defaults. `helm upgrade --install` rejects unknown values and wrong types (values.schema.json).
+# null means off or empty. If an installed release has set such a value, an upgrade must set it again, or turn it off explicitly.
 
 # One image contains all binaries, each at /usr/bin/<name>.
 image:
@@ -15,10 +16,10 @@ imagePullSecrets: []
 omitUserIds: false
 
 # Namespace of the groups to manage. Default: the release namespace.
-groupsNamespace: ""
+groupsNamespace: null
 # Manage groups in all namespaces, using ClusterRoles instead of Roles. The controllers can then patch any pod and
 # change any Lease in the cluster: see k8s/docs/security.md.
-allNamespaces: false
+allNamespaces: null
 
 crds:
   # Install and upgrade the MysqlFailoverGroup CRD. Uninstalling the release keeps the CRD and your groups. A CRD
@@ -68,11 +69,11 @@ programs: {}
 # stand for those of the group.
 policy:
   # Values of spec.dns.hostname, such as "*.{namespace}.example.com".
-  allowedDnsNames: []
+  allowedDnsNames: null
   # Labels, as key or key=value, of which each podSelector must have one.
-  allowedPodLabels: []
+  allowedPodLabels: null
   # The same for each taintNodeSelector, such as "example.com/team={namespace}".
-  allowedNodeLabels: []
+  allowedNodeLabels: null
 
 mysql:
   # Refuse servers without a group mark, which `prepare` and the mysql-group chart write: true, false or auto. auto is
@@ -83,7 +84,7 @@ mysql:
   replicationUser: replication
   # Secret with the keys `password` and `replication-password`. Default: the chart creates <release>-mysql with random
   # passwords, and keeps it on uninstall because the servers still use them.
-  existingSecret: ""
+  existingSecret: null
   # Hosts in a group's spec that the controllers may connect to: names, patterns, addresses and networks, or "*" for any
   # host. Default: the Services in the groups' namespace, or in all namespaces with allNamespaces. A list here replaces
   # the default.
@@ -116,7 +117,7 @@ certificates:
   # Issue and renew the certificates with cert-manager. Otherwise Helm creates them once, valid for ten years, and keeps
   # them. If you enable this later, a CA that Helm created is kept because servers and controllers trust it:
   # cert-manager signs with that CA but does not renew it.
-  certManager: false
+  certManager: null
   # Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must be issued for controller.bloodraven. Default:
   # generated.
   existingSecret: ""
@@ -196,7 +197,7 @@ networkPolicies:
   # Allow only the controllers to reach NATS, and only metrics scrapes and probes to reach the controllers. Egress from
   # controllers and sidecars is never restricted, because the write lease depends on the API server. Required in
   # default-deny namespaces; enable it in the mysql-group chart too.
-  enabled: false
+  enabled: null
   # NetworkPolicyPeers that may scrape metrics. Default: all clients.
   metricsFrom: []
   # Additional NetworkPolicyPeers that may reach NATS, such as a pod that runs `kubectl bloodraven runs`.
@@ -204,7 +205,7 @@ networkPolicies:
 
 # For the Prometheus operator.
 serviceMonitor:
-  enabled: false
+  enabled: null
   interval: 15s
   labels: {}
 prometheusRule:

@@ -1,4 +1,5 @@
 # All values and their defaults. `helm upgrade --install` rejects unknown values and wrong types (values.schema.json).
+# null means off or empty. If an installed release has set such a value, an upgrade must set it again, or turn it off explicitly.
 
 # Name of the group. Default: the release name. Cannot be changed later.
 group: ""
@@ -46,7 +47,7 @@ controllers:
   # generated one, and needs the label bloodraven.shipstream.io/credentials-for=<group>, and the keys `username` and
   # `replication-username` if you change the names below. Without, it is that release's Secret or a copy of it; the
   # default is then <release>-mysql.
-  mysqlSecret: ""
+  mysqlSecret: null
   mysqlUser: bloodraven
   replicationUser: replication
 
@@ -96,7 +97,7 @@ accounts:
   # and `exporter-password` if you enable those.
   # Default: the chart creates mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which
   # cannot look up that Secret and would replace it on every render.
-  existingSecret: ""
+  existingSecret: null
   # Also reset the controllers' and the replication password from their Secret whenever a server starts. Use it only to
   # recover from a lost Secret: an outdated one would lock the controllers out.
   resetPasswords: false
@@ -132,11 +133,11 @@ certificates:
   # Issue and renew the certificates with cert-manager. Otherwise Helm creates them once, valid for ten years, and keeps
   # them. Without isolation.certificates, this uses the Issuers of controllers.release, which must have it enabled too
   # and be in the same namespace.
-  certManager: false
+  certManager: null
 
 # An optional cache whose master fails over together with the MySQL primary.
 cache:
-  enabled: false
+  enabled: null
   # valkey or dragonfly. Their data files are incompatible, so switching engines loses all sessions.
   engine: valkey
   # A Secret with the key `password`. Default: the chart creates mysql-<group>-cache once; see accounts.existingSecret.
@@ -162,6 +163,7 @@ cache:
     terminationGracePeriodSeconds: 60
     # Additional flags, such as --snapshot_cron=*/5 * * * *.
     extraArgs: []
+  # Valkey's maxmemory is three quarters of the memory limit. Beyond that it refuses writes, and evicts nothing.
   resources:
     requests:
       cpu: 50m
@@ -185,7 +187,7 @@ cache:
 # k8s/docs/proxy.md. It uses sidecar.image. In an existing group, run `kubectl bloodraven rollout` after enabling it,
 # because the servers create its account when they start.
 proxy:
-  enabled: false
+  enabled: null
   replicas: 2
   # Any proxy configuration key except passwords, such as `proxy.hold-timeout: 60s`; see k8s/docs/configuration.md.
   settings: {}
@@ -229,14 +231,14 @@ sql:
 verify:
   # When to compare the sites' data, such as "0 3 * * 0"; see k8s/docs/verify.md. An existing group needs a rollout, because
   # the servers create the account when they start.
-  schedule: ""
+  schedule: null
   # Such as --load=20 or --ignore=app.scratch.
   extraArgs: []
 
 # Encrypted base backups and a continuous archive of the binary log, for point-in-time restores; see k8s/docs/backup.md.
 # Enabling them restarts no server. The archiver may create Jobs in the namespace; see k8s/docs/security.md.
 backup:
-  enabled: false
+  enabled: null
   # s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or file:///backups/<directory> with existingClaim. Give
   # each group its own prefix.
   url: ""
@@ -330,7 +332,7 @@ networkPolicies:
   # Allow only the group's servers and the controllers to reach the sidecars and, with isolation.accounts, MySQL's admin
   # port. All clients may reach the server, proxy and cache ports, and egress is not restricted. Required in
   # default-deny namespaces; enable it in the bloodraven chart too.
-  enabled: false
+  enabled: null
   # Additional NetworkPolicyPeers that may reach those two ports.
   peersFrom: []
   # NetworkPolicyPeers that may reach port 8080 of the sidecars, proxies and archiver, and the exporter. Default: all clients.
@@ -338,7 +340,7 @@ networkPolicies:
 
 # Scrape the sidecars, proxies and archiver with the Prometheus operator. Some of the bloodraven chart's alerts need them.
 serviceMonitor:
-  enabled: false
+  enabled: null
   interval: 15s
   labels: {}
 

@@ -9,7 +9,7 @@ use bloodraven_tasks::cli::Generated;
 
 use crate::files::Files;
 use crate::reference::parts;
-use crate::{charts, components};
+use crate::{charts, components, values_schema};
 
 /// The message schemas, the channel description, the NATS permissions, the files that list the components, and the
 /// charts' copies of shared files.
@@ -28,10 +28,11 @@ pub(crate) fn schema(workspace: &Workspace, options: &Generated) -> anyhow::Resu
     write_or_compare(workspace, &files, options, "cargo xtask schema")
 }
 
-/// The custom resource definition.
+/// The custom resource definition, and the part of the chart's schema that follows it.
 pub(crate) fn crd(workspace: &Workspace, options: &Generated) -> anyhow::Result<()> {
     let mut files = Files::from([(bloodraven_crd::CRD_FILE.into(), bloodraven_crd::crd_yaml()?)]);
     charts::add_copies_of_generated(&mut files);
+    files.insert(values_schema::FILE.into(), values_schema::generate(workspace)?);
     write_or_compare(workspace, &files, options, "cargo xtask crd")
 }
 

@@ -5,6 +5,7 @@ mod components;
 mod files;
 mod generated;
 mod reference;
+mod values_schema;
 
 use std::process::ExitCode;
 

@@ -25,7 +25,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{/* The hosts in a group's spec that the controllers may connect to, as a TOML array. */}}
 {{- define "bloodraven.allowedHosts" -}}
-{{- $below := .Values.allNamespaces | ternary "" (printf "%s." (include "bloodraven.groupsNamespace" .)) -}}
+{{- $below := empty .Values.allNamespaces | ternary (printf "%s." (include "bloodraven.groupsNamespace" .)) "" -}}
 {{- $own := .Values.mysql.allowedHosts | default (list (printf "*.%ssvc" $below) (printf "*.%ssvc.cluster.local" $below)) -}}
 {{- /* With --reuse-values, an older release may lack newer values. */ -}}
 {{- concat $own (.Values.mysql.moreAllowedHosts | default list) | uniq | toJson -}}

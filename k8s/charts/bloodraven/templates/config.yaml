@@ -1,5 +1,7 @@
 {{- include "bloodraven.check" . -}}
 {{- $ := . -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "bloodraven.fullname" .) -}}
+{{- include "bloodraven.checkRemovals" (dict "root" . "inUse" (dig "metadata" "annotations" "bloodraven.shipstream.io/values-in-use" "" $installed | splitList ",")) -}}
 {{- $busCa := include "bloodraven.busCaSecret" . -}}
 {{- $requiresMark := include "bloodraven.requiresMark" . -}}
 # Values are quoted as JSON, because a JSON string is also a valid TOML string.
@@ -8,6 +10,8 @@ kind: ConfigMap
 metadata:
   name: {{ include "bloodraven.fullname" . | quote }}
   labels: {{- include "bloodraven.labels" . | nindent 4 }}
+  annotations:
+    bloodraven.shipstream.io/values-in-use: {{ include "bloodraven.valuesInUse" . | quote }}
 data:
 {{- range $name, $uses := include "bloodraven.programs" . | fromYaml }}
   {{ $name }}.toml: |
@@ -35,7 +39,7 @@ data:
 
     [policy]
     {{- range $key, $entries := $policy }}
-    {{ kebabcase $key }} = {{ toJson $entries }}
+    {{ kebabcase $key }} = {{ toJson ($entries | default list) }}
     {{- end }}
     {{- end }}
 

@@ -2,7 +2,7 @@
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $selector := include "bloodraven.selector" . -}}
 {{- $busCa := include "bloodraven.busCaSecret" . -}}
-{{- $checksum := include (print $.Template.BasePath "/config.yaml") $ | sha256sum -}}
+{{- $checksum := (include (print $.Template.BasePath "/config.yaml") $ | fromYaml).data | toJson | sha256sum -}}
 {{- range $name, $uses := include "bloodraven.programs" . | fromYaml }}
 {{- $own := index $.Values.programs $name | default dict }}
 ---

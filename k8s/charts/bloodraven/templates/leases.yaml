@@ -6,7 +6,7 @@ A Lease that an earlier chart has created stays an ordinary object, or the upgra
 */ -}}
 {{- $ := . -}}
 {{- range $program, $_ := include "bloodraven.programs" . | fromYaml }}
-{{- $name := printf "bloodraven-%s%s" $program ($.Values.allNamespaces | ternary "" (printf ".%s" (include "bloodraven.groupsNamespace" $))) }}
+{{- $name := printf "bloodraven-%s%s" $program (empty $.Values.allNamespaces | ternary (printf ".%s" (include "bloodraven.groupsNamespace" $)) "") }}
 {{- $owner := lookup "coordination.k8s.io/v1" "Lease" $.Release.Namespace $name | dig "metadata" "annotations" "meta.helm.sh/release-name" "" }}
 ---
 apiVersion: coordination.k8s.io/v1

@@ -2,7 +2,7 @@
 {{- $ := . -}}
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $labels := include "bloodraven.labels" . -}}
-{{- $kind := ternary "ClusterRole" "Role" .Values.allNamespaces -}}
+{{- $kind := ternary "Role" "ClusterRole" (empty .Values.allNamespaces) -}}
 {{- $secrets := dict "dragonfly-promoter" .Values.readableSecrets.caches "publisher" .Values.readableSecrets.dnsKeys -}}
 {{- $programs := include "bloodraven.programs" . | fromYaml -}}
 {{- range $name, $_ := $programs }}

@@ -70,6 +70,41 @@ COMMIT;"
     say "$load"
 }
 
+# grant_on_database PRIVILEGES USER: grants them on exactly the application's database. In a grant, _ is a wildcard unless it is
+# escaped, and with partial_revokes the backslash would become part of the name.
+grant_on_database() {
+    rest=$APP_DATABASE
+    escaped=
+    while [ "${rest#*_}" != "$rest" ]; do
+        escaped=$escaped${rest%%_*}\\_
+        rest=${rest#*_}
+    done
+    say "SET @name = IF(@@GLOBAL.partial_revokes, $(quoted "$APP_DATABASE"), $(quoted "$escaped$rest"));"
+    say "SET @grant = CONCAT('GRANT $1 ON \`', @name, '\`.* TO ', $(quoted "$(quoted "$2")@'%'"));"
+    say "PREPARE granting FROM @grant;"
+    say "EXECUTE granting;"
+}
+
+# Prints the release series of a version as a number, such as 8004 for 8.4.2.
+series() {
+    minor=${1#*.}
+    say $((${1%%.*} * 1000 + ${minor%%.*}))
+}
+
+# mysqld adds to this file only after it has upgraded the data, so a failed upgrade can still be taken back.
+if [ -s "$data/mysql_upgrade_history" ]; then
+    written=$(cat "$data/mysql_upgrade_history")
+    written=${written##*\"version\":\"}
+    written=${written%%\"*}
+    own=$(mysqld --no-defaults --version)
+    own=${own#* Ver }
+    own=${own%% *}
+    if [ "$(series "$own")" -lt "$(series "$written")" ]; then
+        say "this image has MySQL $own, which cannot open the data of MySQL $written. The data is unchanged: set mysql.image back, and delete this pod" >&2
+        exit 1
+    fi
+fi
+
 for file in /etc/mysql-controllers/password /etc/mysql-controllers/replication-password \
     /etc/mysql-accounts/root-password /etc/mysql-accounts/fence-password /etc/mysql-accounts/app-password \
     ${PROXY_USER:+/etc/mysql-accounts/proxy-password} ${VERIFY_USER:+/etc/mysql-accounts/verify-password} \
@@ -123,7 +158,7 @@ done
         say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
         if [ -n "${APP_DATABASE:-}" ]; then
-            say "GRANT SELECT, SHOW VIEW ON \`$APP_DATABASE\`.* TO $(quoted "$PROXY_USER")@'%';"
+            grant_on_database "SELECT, SHOW VIEW" "$PROXY_USER"
         fi
     fi
     if [ -n "${VERIFY_USER:-}" ]; then
@@ -149,7 +184,7 @@ if [ -e "$new" ] && [ -n "${APP_DATABASE:-}" ]; then
         say "CREATE DATABASE IF NOT EXISTS \`$APP_DATABASE\` ${APP_DATABASE_OPTIONS:-};"
         if [ -n "${APP_USER:-}" ]; then
             account "$APP_USER" % /etc/mysql-accounts/app-password
-            say "GRANT ALL ON \`$APP_DATABASE\`.* TO $(quoted "$APP_USER")@'%';"
+            grant_on_database ALL "$APP_USER"
         fi
     } >> "$first"
 fi

@@ -142,6 +142,10 @@ spec:
           # arguments after reading them, so the password does not appear in the process list.
           command: [valkey-server]
           args: [--port, "6379", --dir, /data, --appendonly, "yes", --protected-mode, "no", --repl-diskless-sync-delay, "0",
+                 {{- /* At its limit it then refuses writes instead of being killed. The rest is for replication and for rewriting its files. */}}
+                 {{- with and (not $isRolling) (($.Values.cache.resources).limits).memory }}
+                 --maxmemory, "{{ div (mul 3 (include "mysql-group.bytes" (include "mysql-group.scalar" .))) 4 }}",
+                 {{- end }}
                  --requirepass, $(PASSWORD), --primaryauth, $(PASSWORD)]
           {{- end }}
           env:

@@ -4,6 +4,7 @@
 {{- /* The controllers also store the failover record in these annotations, so preserve the existing values. */ -}}
 {{- $found := lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace $group -}}
 {{- include "mysql-group.checkEncryption" (dict "root" . "found" $found) -}}
+{{- include "mysql-group.checkUpgrade" (dict "root" . "found" $found) -}}
 {{- $record := dict -}}
 {{- range $name, $value := dig "metadata" "annotations" (dict) $found -}}
 {{- if hasPrefix "bloodraven.shipstream.io/last-failover" $name }}{{ $_ := set $record $name $value }}{{ end -}}
@@ -52,6 +53,9 @@
 {{- with include "mysql-group.credentials" . | fromYaml -}}
 {{- $_ := set $spec "credentials" . -}}
 {{- $_ := set $record "bloodraven.shipstream.io/isolation" (pick (include "mysql-group.isolation" $ | fromYaml) "accounts" "certificates" | toJson) -}}
+{{- end -}}
+{{- with include "mysql-group.valuesInUse" . -}}
+{{- $_ := set $record "bloodraven.shipstream.io/values-in-use" . -}}
 {{- end -}}
 {{- with include "mysql-group.wasInstalledEncrypted" . -}}
 {{- $_ := set $record "bloodraven.shipstream.io/installed-encrypted" . -}}

@@ -85,6 +85,7 @@ spec:
                 : > /etc/mysql-start/.complete
               fi
               exec /bin/sh /etc/mysql-start/start.sh
+          terminationMessagePolicy: FallbackToLogsOnError
           env: &environment
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: GROUP_MARK, value: "{{ $.Release.Namespace }}/{{ include "mysql-group.group" $ }}"}

@@ -247,7 +247,10 @@ impl<'a> Steps<'a> {
             self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true"])?;
             self.client
                 .kubectl(&["delete", "pod", "--selector=app.kubernetes.io/component=nats"])?;
-            self.install_group(mysql, &[NO_COOLDOWN, WITH_PROXY, "isolation.accounts=true"])?;
+            self.install_group(
+                mysql,
+                &[NO_COOLDOWN, WITH_PROXY, "isolation.accounts=true", restore::DISABLED],
+            )?;
             group.roll_out()
         })?;
         // The last values have no backups.

@@ -40,7 +40,12 @@ fn backups_only_add_objects() {
     assert!(before == render_objects("mysql-group", &[fixed]));
     assert!(!json!(before).to_string().contains("archiver"));
     let after = render(&[fixed]);
-    assert!(before.iter().all(|object| after.contains(object)));
+    let is_group = |object: &Value| object["kind"] == "MysqlFailoverGroup";
+    // The group only records that the backups exist.
+    let is_kept = |object: &Value| {
+        after.contains(object) || after.iter().any(|new| is_group(new) && new["spec"] == object["spec"])
+    };
+    assert!(before.iter().all(is_kept));
     assert!(
         after.iter().all(|object| object["kind"] != "Secret"),
         "a key was generated"

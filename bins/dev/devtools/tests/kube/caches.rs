@@ -15,6 +15,16 @@ fn render(chart: [&str; 2], values: &[&str]) -> String {
     text(&output.stdout)
 }
 
+/// Valkey refuses writes before its container would be killed.
+#[test]
+fn valkey_stays_within_its_container() {
+    for (limit, count) in [("1Gi", 3), ("null", 0)] {
+        let rendered = render(CHART, &[ENABLED, &format!("cache.resources.limits.memory={limit}")]);
+        assert_eq!(rendered.matches("--maxmemory").count(), count, "{limit}");
+        assert_eq!(rendered.matches("--maxmemory, \"805306368\"").count(), count, "{limit}");
+    }
+}
+
 /// With either engine, no cache of the chart can erase its replicas by restarting, and compose has the chart's version
 /// of Dragonfly.
 #[test]

@@ -9,8 +9,10 @@ mod encryption;
 mod manual;
 mod objects;
 mod pods;
+mod removals;
 mod settings;
 mod sql;
+mod start;
 mod values;
 
 use std::path::{Path, PathBuf};
@@ -61,6 +63,31 @@ fn the_definition_of_external_dns_is_left_alone() {
         let output_text = std::fs::read_to_string(k8s.join(file)).unwrap();
         for line in output_text.lines().filter(|line| line.contains("kubectl")) {
             assert!(!line.replace("k8s/crds/", "").contains("k8s/crds"), "{file}: {line}");
+        }
+    }
+}
+
+/// No alert has a link that leads nowhere: it has the given URL, or else the command that prints its section.
+#[test]
+fn alerts_lead_to_the_runbook() {
+    for (values, key, start) in [
+        ("prometheusRule.enabled=true", "runbook", "kubectl bloodraven runbook "),
+        (
+            "prometheusRule.enabled=true,prometheusRule.runbookUrl=https://example.com/r",
+            "runbook_url",
+            "https://example.com/r#",
+        ),
+    ] {
+        let objects = pods::render_objects("bloodraven", &[values]);
+        let rules = objects
+            .iter()
+            .find(|object| object["kind"] == "PrometheusRule")
+            .unwrap();
+        assert!(!rules.to_string().contains("k8s/runbook.md"), "{values}");
+        let groups = rules["spec"]["groups"].as_array().unwrap();
+        for rule in groups.iter().flat_map(|group| group["rules"].as_array().unwrap()) {
+            let anchor = rule["alert"].as_str().unwrap().to_lowercase();
+            assert_eq!(rule["annotations"][key], format!("{start}{anchor}"));
         }
     }
 }

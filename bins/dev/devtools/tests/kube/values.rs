@@ -6,7 +6,10 @@ use crate::caches::copy;
 use crate::{charts, helm, text};
 
 /// Invalid values, each with a fragment of the expected error.
-const INVALID_VALUES: [(&str, &str, &str); 21] = [
+const INVALID_VALUES: [(&str, &str, &str); 24] = [
+    ("mysql-group", "spec.durabilty=SemiSync", "durabilty"),
+    ("mysql-group", "spec.semiSync.minWaitcount=1", "minWaitcount"),
+    ("mysql-group", "spec.durability=semisync", "SemiSync"),
     // A null would be rendered as 0.
     ("bloodraven", "replicas=null", "replicas"),
     (

@@ -11,6 +11,7 @@ use crate::cluster::secrets;
 use crate::cluster::writer::Writer;
 
 pub(super) const ENABLED: &str = "backup.enabled=true";
+pub(super) const DISABLED: &str = "backup.enabled=false";
 /// The test starts the CronJobs itself, and the pods must fit on a node with two cores.
 pub(super) const TEST_VALUES: &str = "backup.schedule=@yearly,backup.verificationSchedule=@yearly,\
     backup.resources.requests.cpu=20m,backup.jobs.resources.requests.cpu=50m";
@@ -82,7 +83,7 @@ impl Steps<'_> {
             &writer,
             "the example for adopted servers took and verified a backup",
             || {
-                self.install_group(Some(mysql), &[])?;
+                self.install_group(Some(mysql), &[DISABLED])?;
                 self.run_example(&bucket, bloodraven, mysql)
             },
         )?;
