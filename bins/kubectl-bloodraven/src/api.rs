@@ -2,7 +2,7 @@
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
-use bloodraven_types::{EventReason, Group, Timestamp};
+use bloodraven_types::{EventReason, Group, GroupKey, Timestamp};
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::Event as KubeEvent;
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
@@ -88,6 +88,11 @@ impl Server {
     /// The selected namespace.
     pub(crate) fn namespace(&self) -> &str {
         &self.namespace
+    }
+
+    /// The key of the group with this name in the selected namespace.
+    pub(crate) fn key(&self, name: &str) -> GroupKey {
+        GroupKey::new(self.namespace(), name)
     }
 
     /// Fetches a group as raw JSON. `None` if it does not exist.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, SCHEDULED_FAILOVER};
-use bloodraven_types::{Group, Phase, RunId};
+use bloodraven_types::{Group, Phase, RunId, plugin};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Cancel;
@@ -60,18 +60,17 @@ pub(crate) async fn withdraw(
 
 /// Determines how to cancel the waiting request, or why there is none to cancel.
 pub(crate) fn plan_withdrawal(group: &Group) -> anyhow::Result<Withdrawal<'_>> {
-    let name = &group.key.name;
     match group.run().filter(|run| !run.phase.is_terminal()) {
         // A deferred run is canceled by removing its annotation.
         Some(run) if run.phase == Phase::Deferred => {}
         Some(run) if run.phase == Phase::Admitting => return Ok(Withdrawal::Run(run.run_id)),
         Some(run) => {
             bail!(
-                "run {} to {} has started (phase {}) and cannot be canceled; follow it with: kubectl bloodraven \
-                 status {name}",
+                "run {} to {} has started (phase {}) and cannot be canceled; follow it with: {}",
                 run.run_id,
                 run.target_site,
-                run.phase
+                run.phase,
+                plugin!(group.key, "status")
             );
         }
         None => {}

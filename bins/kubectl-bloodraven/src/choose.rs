@@ -9,7 +9,7 @@ use bloodraven_types::annotation::{EMERGENCY_CHOICE, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
+use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName, plugin};
 
 use crate::api::{CONFLICT_MESSAGE, GroupPatch, Server, WriteOutcome};
 use crate::args::Choose;
@@ -64,7 +64,6 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
         if is_recovery_site || options.confirm_stopped || last_site::awaits_confirmation(&group, &site) {
             return Box::pin(last_site::run(server, options, group)).await;
         }
-        let name = &group.key.name;
         let choice = match validate_choice(&group, &site) {
             Ok(choice) => choice,
             Err(problem) => {
@@ -75,13 +74,16 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
         if !options.accept_loss {
             eprintln!("promoting {site} loses {}", choice.loss);
             choice.waiver.iter().for_each(|waiver| eprintln!("{waiver}"));
-            eprintln!("to accept the loss, run: kubectl bloodraven choose {name} {site} --accept-loss");
+            eprintln!(
+                "to accept the loss, run: {}",
+                plugin!(group.key, "choose", site, "--accept-loss")
+            );
             return Ok(exit::NOT_STARTED);
         }
         if server.merge(&group, &choice.patch(&site)).await? == WriteOutcome::Done {
             println!("chose {site}; accepted loss: {}", choice.loss);
             choice.waiver.iter().for_each(|waiver| println!("{waiver}"));
-            println!("follow it with: kubectl bloodraven status {name}");
+            println!("follow it with: {}", plugin!(group.key, "status"));
             return Ok(exit::SUCCESS);
         }
     }
@@ -127,9 +129,8 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
         // The target is applying its relay log, which may take an hour.
         None if run.phase == EmergencyPhase::DrainingRelay => describe_loss(run, site),
         Some(reason) => bail!(
-            "the emergency failover is waiting ({reason}), and choosing a site does not resolve that; see: kubectl \
-             bloodraven explain {}",
-            group.key.name
+            "the emergency failover is waiting ({reason}), and choosing a site does not resolve that; see: {}",
+            plugin!(group.key, "explain")
         ),
         None => bail!("the emergency failover is not waiting for an administrator"),
     };

@@ -11,7 +11,7 @@
 use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
 use bloodraven_failover::ownership::forgotten;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{ConfigDuration, Group, SiteName};
+use bloodraven_types::{ConfigDuration, Group, SiteName, plugin};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
@@ -180,8 +180,8 @@ pub(crate) async fn release_if_held(
     }
     let (kind, owner) = (kind.as_argument(), &claimant.owner);
     anyhow::bail!(
-        "every update conflicted; release the claim manually: kubectl bloodraven release {name} --kind {kind} --owner \
-         {owner}"
+        "every update conflicted; release the claim manually: {}",
+        plugin!(server.key(name), "release", "--kind", kind, "--owner", owner)
     )
 }
 
@@ -202,7 +202,7 @@ fn usage_error(claimant: &Claimant) -> Option<String> {
 /// The message for a claim that was acquired or renewed.
 pub(crate) fn claim_message(group: &Group, claim: &ClaimStatus, renewed: bool, options: &Claim) -> String {
     let kind = claim.kind.map_or("no purpose", ClaimKind::as_str);
-    let (key, name, owner, epoch) = (&group.key, &group.key.name, &options.owner, claim.epoch);
+    let (key, owner, epoch) = (&group.key, &options.owner, claim.epoch);
     let mut lapse = match claim.ttl {
         Some(ttl) => format!("it expires {ttl} after its last renewal"),
         None => "it is held until it is released".to_owned(),
@@ -219,8 +219,15 @@ pub(crate) fn claim_message(group: &Group, claim: &ClaimStatus, renewed: bool, o
         );
     }
     format!(
-        "claimed {key} for {kind} as {owner} (epoch {epoch}); {lapse}: kubectl bloodraven release {name} --kind {} --owner {owner}",
-        options.kind.as_argument()
+        "claimed {key} for {kind} as {owner} (epoch {epoch}); {lapse}: {}",
+        plugin!(
+            group.key,
+            "release",
+            "--kind",
+            options.kind.as_argument(),
+            "--owner",
+            owner
+        )
     )
 }
 

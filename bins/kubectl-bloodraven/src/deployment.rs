@@ -15,7 +15,7 @@ use bloodraven_failover::ownership::hold::{
 use bloodraven_types::enums::UnstableReason;
 use bloodraven_types::group::FAILOVER_READY_CONDITION;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::{ConfigDuration, Group, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, Timestamp, plugin};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 
@@ -95,8 +95,8 @@ pub(crate) async fn revoke(server: &Server, options: &RevokeHold) -> anyhow::Res
     for _ in 0..MAX_ATTEMPTS {
         let Some(hold) = server.holds(&group).await?.into_iter().find(is_named) else {
             let problem = format!(
-                "not revoked: no such hold is in effect; see: kubectl bloodraven stability {}",
-                options.group
+                "not revoked: no such hold is in effect; see: {}",
+                plugin!(group.key, "stability")
             );
             return Ok(report_error(exit::NOT_STARTED, &problem));
         };
@@ -134,11 +134,10 @@ pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyh
     } else {
         exit::SUCCESS
     };
-    let text = match options.output {
-        Output::Table | Output::Wide => report.text(),
-        Output::Json | Output::Yaml => options.output.serialize(&report.value())?,
-    };
-    println!("{}", text.trim_end());
+    match options.output {
+        Output::Table | Output::Wide => println!("{}", report.text().trim_end()),
+        Output::Json | Output::Yaml => crate::terminal::print_document(&options.output.serialize(&report.value())?),
+    }
     Ok(code)
 }
 

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bloodraven_prerequisites::{
-    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_clock_skew,
-    check_server_certificates, check_shutdown_libraries, find_needs, judge_group, without_repeated_problems,
-    worst_severity,
+    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey,
+    check_application_accounts, check_backups_exist, check_clock_skew, check_server_certificates,
+    check_shutdown_libraries, find_needs, judge_group, without_repeated_problems, worst_severity,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
@@ -34,6 +34,7 @@ use crate::servers::connections::value;
 use crate::servers::passwords;
 use crate::servers::restarts::check_restarts;
 use crate::standby::checks::{self, SiteVariables};
+use crate::terminal::print_document;
 
 /// The timeout for a DNS lookup.
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,12 +52,12 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
         judge_group(&group, &objects, clock::now()),
         &found,
     ));
+    found.extend(check_backups_exist(&group));
     found.extend(check_restarts(server, &group).await);
     let found = sort_by_severity(found);
     match options.output {
         Output::Table | Output::Wide => print!("{}", render::findings(&found)),
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report(&group, &found))?),
-        Output::Yaml => print!("{}", serde_saphyr::to_string(&report(&group, &found))?),
+        Output::Json | Output::Yaml => print_document(&options.output.serialize(&report(&group, &found))?),
     }
     Ok(match worst_severity(&found) {
         Some(Severity::Error) => EXIT_ERRORS,
@@ -77,9 +78,9 @@ async fn check_servers(
     variables: &mut Vec<SiteVariables>,
 ) -> anyhow::Result<Vec<Finding>> {
     let Some(login) = passwords::administrator_credentials(server, group, &options.access).await? else {
-        let detail = "not checked: the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
+        let detail = "the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
         let fix = "pass a MySQL administrator's credentials with --user or --secret";
-        return Ok(vec![Finding::note(detail).with_fix(fix)]);
+        return Ok(vec![Finding::skipped(detail).with_fix(fix)]);
     };
     let known = passwords::resolve_accounts(server, group, &options.accounts).await?;
     let mut sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
@@ -99,6 +100,7 @@ async fn check_servers(
     let mut found = sites.unread.clone();
     found.extend(find_needs(&survey).into_iter().map(|need| need.finding));
     found.extend(check_shutdown_libraries(&survey));
+    found.extend(check_application_accounts(&survey));
     found.extend(check_clock_skew(&sites.clocks));
     found.extend(check_server_certificates(&sites.facts, clock::now()));
     Ok(found)

@@ -16,6 +16,7 @@ use crate::args::{Output, Promote};
 use crate::clock;
 use crate::exit;
 use crate::render;
+use crate::terminal::print_document;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
 const MAX_ATTEMPTS: u32 = 10;
@@ -113,8 +114,7 @@ async fn remove_request(server: &Server, name: &str, value: &str) {
 fn print(answer: &DryRun, output: Output) -> anyhow::Result<u8> {
     match output {
         Output::Table | Output::Wide => print!("{}", render::dry_run(answer)),
-        Output::Json => println!("{}", serde_json::to_string_pretty(&with_verdict(answer)?)?),
-        Output::Yaml => print!("{}", serde_saphyr::to_string(&with_verdict(answer)?)?),
+        Output::Json | Output::Yaml => print_document(&output.serialize(&with_verdict(answer)?)?),
     }
     Ok(if answer.would_start() {
         exit::SUCCESS

@@ -101,6 +101,7 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { exit::SUCCESS });
         }
     };
+    terminal::select_cluster(&arguments.cluster);
     run_in_runtime(run(&arguments))
 }
 
@@ -175,7 +176,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Prepare(options) => prepare::run(server, options).await,
         Verb::Verify(options) => verify::run(server, options).await,
         Verb::Backup(options) => backup::backup(server, options).await,
-        Verb::Restore(options) => backup::restore(server, &arguments.cluster, options).await,
+        Verb::Restore(options) => backup::restore(server, options).await,
         Verb::Seed(options) => standby::seed::run(server, options).await,
         Verb::Cutover(options) => Box::pin(standby::cutover::run(server, &arguments.cluster, options)).await,
         Verb::Errant(options) => errant::run(server, options).await,

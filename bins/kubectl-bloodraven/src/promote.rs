@@ -8,7 +8,7 @@ use bloodraven_failover::status::availability::ranked_candidates;
 use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::EventReason;
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, plugin};
 use futures::{Stream, StreamExt};
 
 use crate::api::{CONFLICT_MESSAGE, NewestEvent, Server, WriteOutcome};
@@ -93,10 +93,10 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
         match (server.annotate(&group, PLANNED_FAILOVER, Some(&value)).await?, waiting) {
             (WriteOutcome::Conflict, _) => continue,
             (WriteOutcome::Done, None) => {
-                let name = &group.key.name;
                 println!(
-                    "requested a planned failover of {} to {value}; follow it with: kubectl bloodraven status {name}",
-                    group.key
+                    "requested a planned failover of {} to {value}; follow it with: {}",
+                    group.key,
+                    plugin!(group.key, "status")
                 );
                 return Ok(exit::SUCCESS);
             }
@@ -117,10 +117,10 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
 
 /// The message for Ctrl-C and `--timeout`, neither of which affects the failover.
 fn detached_message(group: &Group) -> String {
-    let name = &group.key.name;
     format!(
-        "stopped waiting, but the failover continues. Check it with kubectl bloodraven status {name}, or cancel it \
-         before it starts with kubectl bloodraven cancel {name}"
+        "stopped waiting, but the failover continues. Check it with {}, or cancel it before it starts with {}",
+        plugin!(group.key, "status"),
+        plugin!(group.key, "cancel")
     )
 }
 

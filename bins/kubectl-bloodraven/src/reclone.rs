@@ -5,7 +5,7 @@ use anyhow::bail;
 use bloodraven_failover::repair::reclone::{RequestDecision, evaluate_request};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneRequestError;
-use bloodraven_types::{Group, RecloneRequest};
+use bloodraven_types::{Group, RecloneRequest, plugin};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Reclone;
@@ -43,8 +43,10 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
             == WriteOutcome::Done
         {
             println!(
-                "requested a reclone of site {} of {}; follow it with: kubectl bloodraven status {}",
-                request.site, group.key, group.key.name
+                "requested a reclone of site {} of {}; follow it with: {}",
+                request.site,
+                group.key,
+                plugin!(group.key, "status")
             );
             return Ok(exit::SUCCESS);
         }

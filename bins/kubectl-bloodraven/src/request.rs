@@ -6,7 +6,7 @@ use bloodraven_failover::status::availability::unavailability;
 use bloodraven_failover::view::primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
-use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
+use bloodraven_types::{Group, PlannedFailover, RunId, SiteName, plugin};
 
 use crate::ending::RunResult;
 
@@ -59,9 +59,8 @@ pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) 
     if let Some(standing) = automation_hold::active_hold(group) {
         return Decision::Busy(match standing.run_id {
             Some(run_id) => format!(
-                "automation is held since run {run_id} ended; repair the sites, then run: kubectl bloodraven \
-                 ack-planned-failover-hold {}",
-                group.key.name
+                "automation is held since run {run_id} ended; repair the sites, then run: {}",
+                plugin!(group.key, "ack-planned-failover-hold")
             ),
             None => automation_hold::describe_hold(None),
         });
@@ -95,7 +94,7 @@ pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) 
 
 /// Explains why the group has no site to promote.
 pub(crate) fn no_candidate_message(group: &Group) -> String {
-    let advice = format!("see: kubectl bloodraven status {}", group.key.name);
+    let advice = format!("see: {}", plugin!(group.key, "status"));
     let Some(primary) = primary::published(group) else {
         return format!("{} has no primary at the moment; {advice}", group.key);
     };

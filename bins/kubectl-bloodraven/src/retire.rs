@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use bloodraven_failover::repair::{self, reclone};
 use bloodraven_failover::{durability, fitness};
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, plugin};
 use serde_json::json;
 
 use crate::api::{Server, WriteOutcome};
@@ -55,8 +55,8 @@ pub(crate) async fn run(server: &Server, options: &Retire) -> anyhow::Result<u8>
         ensure!(
             is_written || started.elapsed() < TIMEOUT,
             "{site} is not retired yet, and may be paused: a failover is in progress, or no other replica has all that it \
-             acknowledged; see kubectl bloodraven status {}, and repeat the command",
-            options.group
+             acknowledged; see {}, and repeat the command",
+            plugin!(group.key, "status")
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -2,7 +2,7 @@
 
 use bloodraven_types::annotation::{PlannedFailoverRequest, SCHEDULED_FAILOVER};
 use bloodraven_types::scheduled_failover::ScheduledFailover;
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, plugin};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Promote;
@@ -45,11 +45,11 @@ pub(crate) async fn run(
             if let Some(earlier) = describe(&group) {
                 println!("replaced the failover that was scheduled {earlier}");
             }
-            let name = &group.key.name;
             println!(
-                "scheduled a planned failover of {} {schedule} ({}); cancel it with: kubectl bloodraven cancel {name}",
+                "scheduled a planned failover of {} {schedule} ({}); cancel it with: {}",
                 group.key,
-                from_now(time, now)
+                from_now(time, now),
+                plugin!(group.key, "cancel")
             );
             return Ok(exit::SUCCESS);
         }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, plugin};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::OneSite;
@@ -59,10 +59,12 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
 
 /// Pauses a replica.
 pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
-    let name = &group.key.name;
     find_site(group, site)?;
     if group.status.active_site.as_ref() == Some(site) {
-        bail!("{site} is the primary; fail over first: kubectl bloodraven promote {name} SITE");
+        bail!(
+            "{site} is the primary; fail over first: {}",
+            plugin!(group.key, "promote", "SITE")
+        );
     }
     if durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site) {
         bail!(
@@ -75,8 +77,9 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     paused.insert(site.as_str());
     let lone = describe_lone_period(group, site).map(|text| format!(" Meanwhile {text}."));
     let report = format!(
-        "{site} is paused: it is not repaired, promoted or read from.{} To resume: kubectl bloodraven resume {name} {site}",
-        lone.unwrap_or_default()
+        "{site} is paused: it is not repaired, promoted or read from.{} To resume: {}",
+        lone.unwrap_or_default(),
+        plugin!(group.key, "resume", site)
     );
     Ok(pause_change(paused, report))
 }
@@ -107,9 +110,8 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Chan
         .collect();
     let Some(latest) = remembered.iter().filter_map(|problem| problem.since).max() else {
         bail!(
-            "{site} has no problem that accepting its data would resolve; first remove any setting that skips \
-             changes. See: kubectl bloodraven status {}",
-            group.key.name
+            "{site} has no problem that accepting its data would resolve; first remove any setting that skips changes. See: {}",
+            plugin!(group.key, "status")
         );
     };
     // The site's recovery state is assessed again only when there is a primary.
@@ -124,8 +126,8 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Chan
             .is_some_and(EmergencyFailover::is_live)
     {
         format!(
-            ". The emergency failover may still need: kubectl bloodraven choose {} {site} --accept-loss",
-            group.key.name
+            ". The emergency failover may still need: {}",
+            plugin!(group.key, "choose", site, "--accept-loss")
         )
     } else {
         String::new()

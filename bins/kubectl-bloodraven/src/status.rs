@@ -9,6 +9,7 @@ use crate::clock;
 use crate::exit;
 use crate::liveness::Leases;
 use crate::render::{Columns, detail, list};
+use crate::terminal::print_document;
 
 /// Prints one group or a list of groups in the requested format.
 pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8> {
@@ -18,7 +19,7 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
         match options.output {
             Output::Json | Output::Yaml => {
                 let items = json!({ "apiVersion": "v1", "kind": "List", "items": stored });
-                print!("{}", options.output.serialize(&items)?);
+                print_document(&options.output.serialize(&items)?);
             }
             Output::Table | Output::Wide if stored.is_empty() => eprintln!("no groups found"),
             Output::Table | Output::Wide => {
@@ -37,7 +38,7 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
         return Ok(exit::NOT_STARTED);
     };
     match options.output {
-        Output::Json | Output::Yaml => print!("{}", options.output.serialize(&stored)?),
+        Output::Json | Output::Yaml => print_document(&options.output.serialize(&stored)?),
         Output::Table | Output::Wide => {
             let mut seen = parse_snapshot(stored)?;
             seen.observe(&Leases::read(server).await);

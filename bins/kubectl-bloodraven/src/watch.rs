@@ -13,7 +13,7 @@ use crate::args::{Output, Status};
 use crate::feed::{Change, Feed, Groups, Scope};
 use crate::liveness::Leases;
 use crate::render::{Columns, GroupSnapshot, detail, list};
-use crate::terminal::escape_lines;
+use crate::terminal::{escape_lines, prepare};
 use crate::{clock, exit};
 
 /// Changes within this time are shown together, which bounds the work for a large fleet.
@@ -87,14 +87,18 @@ impl<'a> View<'a> {
             self.groups.apply(change);
         }
         if let Some((height, width)) = screen {
-            return Ok(fit_to_screen(&escape_lines(&self.frame()), height.into(), width.into()));
+            return Ok(fit_to_screen(&prepare(&self.frame()), height.into(), width.into()));
         }
         match &self.groups.problem {
             problem if *problem == known_problem => {}
             Some(problem) => eprintln!("not live: {problem}"),
             None => eprintln!("live again"),
         }
-        Ok(escape_lines(&if is_table { self.changed_groups() } else { documents }))
+        Ok(if is_table {
+            prepare(&self.changed_groups())
+        } else {
+            escape_lines(&documents)
+        })
     }
 
     fn documents(&self, change: &Change) -> anyhow::Result<String> {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, kubectl, plugin};
 
 /// The archiver reports every 30 s, except during a failover.
 pub const MAX_REPORT_AGE: Duration = Duration::from_secs(120);
@@ -27,13 +27,19 @@ pub fn silent_since(group: &Group, now: Timestamp) -> Option<Timestamp> {
 
 /// `None` if the archiver works, or the group has no archive.
 pub fn outage(group: &Group, now: Timestamp) -> Option<Outage> {
-    let inspect = "kubectl get pods --selector app.kubernetes.io/name=bloodraven-archiver";
+    let inspect = kubectl!(
+        group.key.namespace,
+        "get",
+        "pods",
+        "--selector",
+        "app.kubernetes.io/name=bloodraven-archiver"
+    );
     if let Some(time) = silent_since(group, now) {
         return Some(Outage {
             problem: format!("the archiver has not reported since {time}, so new transactions are not backed up"),
             fix: format!(
-                "bring it back ({inspect}), or confirm that backups were disabled: kubectl bloodraven backup {} --forget",
-                group.key.name
+                "bring it back ({inspect}), or confirm that backups were disabled: {}",
+                plugin!(group.key, "backup", "--forget")
             ),
         });
     }

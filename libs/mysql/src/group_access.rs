@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bloodraven_ports::{CredentialsError, DatabaseError, SecretAge};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
+use bloodraven_types::plugin;
 use bloodraven_types::tls::TlsMode;
 use mysql_async::{Error, IoError};
 use secrecy::ExposeSecret as _;
@@ -88,8 +89,8 @@ impl Connector {
                 format!("the server has the mark of another group, {mark:?}; correct the site's host and port")
             }
             None if self.options.require_group_mark => format!(
-                "the server has no group mark, which mysql.require-group-mark requires; run kubectl bloodraven prepare {}",
-                group.key.name
+                "the server has no group mark, which mysql.require-group-mark requires; run {}",
+                plugin!(group.key, "prepare")
             ),
             Some(_) | None => return Ok(()),
         };

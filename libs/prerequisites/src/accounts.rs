@@ -3,7 +3,7 @@
 use bloodraven_failover::binary_logs;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
 use bloodraven_types::sql::{GTID_TAG_PRIVILEGE, KILL_ROLE, PURGE_PRIVILEGES, SESSION_ROLE, quoted};
-use bloodraven_types::{SiteName, SiteState};
+use bloodraven_types::{SiteName, SiteState, plugin};
 
 use crate::backups::missing_grants;
 use crate::facts::{Account, Server};
@@ -263,10 +263,14 @@ fn has_admin_port(view: &View<'_>, site: &SiteName) -> bool {
 }
 
 fn missing_password_need(view: &View<'_>, finding: Finding, role: Role) -> Need {
-    let group = &view.survey.group.key.name;
     let fix = format!(
-        "kubectl bloodraven prepare {group} --account {}=SECRET, where SECRET holds the account's password",
-        role.as_str()
+        "{}, where SECRET holds the account's password",
+        plugin!(
+            view.survey.group.key,
+            "prepare",
+            "--account",
+            format!("{}=SECRET", role.as_str())
+        )
     );
     Need::manual(finding.with_fix(fix))
 }

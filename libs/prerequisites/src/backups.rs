@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::archiver;
 use bloodraven_types::sql::{BACKUP_PRIVILEGES, RESTORED_SCHEMAS, TABLE_RESTORE_PRIVILEGES};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, kubectl, plugin};
 
 use crate::facts::Account;
 use crate::finding::{Finding, Severity};
@@ -16,6 +16,13 @@ const AGE_LIMITS: [(Duration, Severity); 2] = [
     (Duration::from_secs(8 * 24 * 3600), Severity::Warning),
 ];
 
+/// Notes a group without an archive. Another tool may back it up, which cannot be seen from here.
+pub fn check_backups_exist(group: &Group) -> Option<Finding> {
+    let detail = "Bloodraven does not back this group up, and a mistake such as DROP TABLE reaches every replica";
+    let fix = "unless another tool takes backups, set backup.enabled in the mysql-group chart (k8s/docs/backup.md)";
+    (group.status.backup.is_none()).then(|| Finding::note(detail).with_fix(fix))
+}
+
 pub(crate) fn check_backups(group: &Group, now: Timestamp) -> Vec<Finding> {
     let Some(backup) = &group.status.backup else {
         return Vec::new();
@@ -23,20 +30,21 @@ pub(crate) fn check_backups(group: &Group, now: Timestamp) -> Vec<Finding> {
     if let Some(outage) = archiver::outage(group, now) {
         return vec![Finding::warning(outage.problem).with_fix(outage.fix)];
     }
-    let (archive, name) = (&backup.archive, &group.key.name);
+    let archive = &backup.archive;
     [
-        ("base backup", archive.last_backup_time, ""),
+        ("base backup", archive.last_backup_time, plugin!(group.key, "backup")),
         (
             "verification",
             archive.last_verification_time.or(archive.restorable_from),
-            " --verify",
+            plugin!(group.key, "backup", "--verify"),
         ),
     ]
     .into_iter()
-    .filter_map(|(kind, time, flag)| {
+    .filter_map(|(kind, time, command)| {
         let time = time?;
         let (_, severity) = AGE_LIMITS.iter().rfind(|(limit, _)| now.since(time) > *limit)?;
-        let fix = format!("check its schedule (kubectl get cronjobs), and run: kubectl bloodraven backup {name}{flag}");
+        let inspect = kubectl!(group.key.namespace, "get", "cronjobs");
+        let fix = format!("check its schedule ({inspect}), and run: {command}");
         Some(Finding::new(*severity, format!("no {kind} has succeeded since {time}")).with_fix(fix))
     })
     .collect()

@@ -1,7 +1,7 @@
 //! Checks a group's caches, using the status and the pods.
 
 use bloodraven_types::cache::{CacheEngine, CachePhase};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, kubectl, plugin};
 
 use crate::finding::Finding;
 use crate::group::Objects;
@@ -15,7 +15,7 @@ pub(crate) fn check_caches(group: &Group, objects: &Objects) -> Vec<Finding> {
     let Some(status) = group.status.dragonfly.as_deref().filter(|_| is_enabled) else {
         return Vec::new();
     };
-    let show = format!("kubectl bloodraven status {} shows each cache", group.key.name);
+    let show = format!("{} shows each cache", plugin!(group.key, "status"));
     let mut found = Vec::new();
     if status.phase == CachePhase::Degraded {
         found.push(Finding::error(format!("the cache is degraded: {}", status.message)).with_fix(&show));
@@ -36,11 +36,14 @@ pub(crate) fn check_caches(group: &Group, objects: &Objects) -> Vec<Finding> {
         }
         let finding = match objects.protected_caches.get(&name) {
             Some(true) => continue,
-            Some(false) => Finding::error("Dragonfly erases its sessions if its master restarts empty").with_fix(
-                format!("add --{BREAK_ON_RESTART}=true to its arguments: kubectl edit statefulset NAME"),
-            ),
-            None => Finding::note(format!(
-                "not checked: whether Dragonfly runs with --{BREAK_ON_RESTART}=true (its flags are not visible in a \
+            Some(false) => {
+                Finding::error("Dragonfly erases its sessions if its master restarts empty").with_fix(format!(
+                    "add --{BREAK_ON_RESTART}=true to its arguments: {}",
+                    kubectl!(group.key.namespace, "edit", "statefulset", "NAME")
+                ))
+            }
+            None => Finding::skipped(format!(
+                "whether Dragonfly runs with --{BREAK_ON_RESTART}=true (its flags are not visible in a \
                  pod)"
             )),
         };

@@ -1,11 +1,11 @@
 //! Checks the replication topology: each replica needs one GTID-based channel to the primary.
 
 use bloodraven_failover::fitness;
-use bloodraven_types::SiteName;
 use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::counted;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
+use bloodraven_types::{SiteName, plugin};
 
 use crate::accounts;
 use crate::facts::Server;
@@ -64,9 +64,8 @@ fn check_channel(view: &View<'_>, site: &SiteName, channel: &ChannelSettings) ->
     if !channel.errors.is_empty() {
         let detail = format!("replication has stopped: {}", channel.errors.join("; "));
         let fix = format!(
-            "fix the error on that server, then START REPLICA; or replace its data: kubectl bloodraven reclone {} \
-             {site} --cold",
-            view.survey.group.key.name
+            "fix the error on that server, then START REPLICA; or replace its data: {}",
+            plugin!(view.survey.group.key, "reclone", site, "--cold")
         );
         return vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))];
     }
@@ -122,19 +121,21 @@ fn replication_steps(site: &SiteName, change: Action) -> Vec<Step> {
 
 /// The need for a site that lacks data that replication cannot deliver.
 fn clone_need(view: &View<'_>, site: &SiteName, how: &str) -> Need {
-    let (name, primary) = (&view.survey.group.key.name, view.primary.as_ref());
+    let primary = view.primary.as_ref();
     let detail = format!(
         "{how}, and has no copy of the data on {}",
         primary.map_or("", SiteName::as_str)
     );
-    let fix = format!("kubectl bloodraven reclone {name} {site} --cold, once the controllers are running");
+    let fix = format!(
+        "{}, once the controllers are running",
+        plugin!(view.survey.group.key, "reclone", site, "--cold")
+    );
     Need::manual(Finding::error(detail).at_site(site).with_fix(fix))
 }
 
 /// Checks a site that has no replication channel, and plans one if that is safe.
 fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: &Server) -> Need {
     let group = view.survey.group;
-    let name = &group.key.name;
     let primary = view.primary.as_ref().map_or("", SiteName::as_str);
     let finding =
         |why: &str| Finding::error(format!("the server does not replicate from {primary}{why}")).at_site(site);
@@ -144,7 +145,10 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
             ", and has {} that {primary} does not have: {own}",
             counted(own.count(), "errant transaction")
         );
-        let fix = format!("kubectl bloodraven reclone {name} {site} --gtid-prefix …, which discards them");
+        let fix = format!(
+            "{}, which discards them",
+            plugin!(view.survey.group.key, "reclone", site, "--gtid-prefix", "PREFIX")
+        );
         return Need::manual(finding(&why).with_fix(fix));
     }
     // Data written before GTIDs were enabled is in no GTID set, so equal sets prove nothing. Check for tables too.
@@ -155,7 +159,10 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
         return clone_need(view, site, &format!("the server does not replicate from {primary}"));
     }
     if server.has_data && !source.has_data {
-        let fix = format!("kubectl bloodraven prepare {name} --primary {site}, if this site has the data to keep");
+        let fix = format!(
+            "{}, if this site has the data to keep",
+            plugin!(view.survey.group.key, "prepare", "--primary", site)
+        );
         return Need::manual(finding(", and has tables although the primary has none").with_fix(fix));
     }
     let login = view
@@ -166,16 +173,23 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
     let spec = view.primary.as_ref().and_then(|primary| group.site(primary));
     let (Some(login), Some(spec)) = (login.filter(|login| login.has_password), spec) else {
         let fix = format!(
-            "kubectl bloodraven prepare {name} --account replication=SECRET, where SECRET holds the account's \
-                 password"
+            "{}, where SECRET holds the account's password",
+            plugin!(view.survey.group.key, "prepare", "--account", "replication=SECRET")
         );
         return Need::manual(finding("").with_fix(fix));
     };
     let tls = view.survey.replication_tls;
     if accounts::requires_certificate(login, source) && tls.is_none_or(|tls| tls.certificate.is_none()) {
         let fix = format!(
-            "kubectl bloodraven prepare {name} --replication-cert-file FILE --replication-key-file FILE, with the \
-             paths on the host of {site}"
+            "{}, with the paths on the host of {site}",
+            plugin!(
+                view.survey.group.key,
+                "prepare",
+                "--replication-cert-file",
+                "FILE",
+                "--replication-key-file",
+                "FILE"
+            )
         );
         let why = format!(
             ", and account {} requires a client certificate there (REQUIRE X509)",

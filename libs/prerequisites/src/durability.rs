@@ -3,9 +3,9 @@
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::view::primary;
-use bloodraven_types::Group;
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::{Group, kubectl, plugin};
 
 use crate::finding::Finding;
 
@@ -22,11 +22,11 @@ fn check_loss_limit(group: &Group) -> Option<Finding> {
     durability::has_unlimited_loss(group).then(|| {
         let detail = "spec.durability is Async without spec.replication.maxDataLossSeconds, so an emergency failover may lose \
                       any number of acknowledged writes";
-        let fix = format!(
-            "to lose none, upgrade the sidecars, delete spec.durability from the group's Helm values or manifest, and run: kubectl \
-             patch mysqlfailovergroup {} --type merge --patch '{{\"spec\":{{\"durability\":null}}}}'; to accept a loss, set its \
-             limit in spec.replication.maxDataLossSeconds (k8s/runbook.md#mysqlasyncwithoutlosslimit)",
-            group.key.name
+        let (key, patch) = (&group.key, r#"{"spec":{"durability":null}}"#);
+let fix = format!(
+            "to lose none, upgrade the sidecars, delete spec.durability from the group's Helm values or manifest, and run: {}; to \
+             accept a loss, set its limit in spec.replication.maxDataLossSeconds (k8s/runbook.md#mysqlasyncwithoutlosslimit)",
+            kubectl!(key.namespace, "patch", "mysqlfailovergroup", key.name, "--type", "merge", "--patch", patch)
         );
         Finding::warning(detail).with_fix(fix)
     })
@@ -45,16 +45,19 @@ fn check_waiver(group: &Group) -> Option<Finding> {
         let detail = format!("the floor of {floor} is waived until enough replicas have caught up");
         return Some(Finding::note(detail));
     };
-    let fix = format!(
-        "kubectl annotate mysqlfailovergroup {} {WAIVE_MIN_WAIT_COUNT}-",
-        group.key.name
+    let fix = kubectl!(
+        group.key.namespace,
+        "annotate",
+        "mysqlfailovergroup",
+        group.key.name,
+        format!("{WAIVE_MIN_WAIT_COUNT}-")
     );
     Some(Finding::warning(format!("the annotation {WAIVE_MIN_WAIT_COUNT} {problem}")).with_fix(fix))
 }
 
 fn check_site(group: &Group, status: &SiteStatus) -> Option<Finding> {
     let (site, problem) = (status.name.as_str().into(), status.semi_sync_problem.as_deref());
-    let explain = format!("kubectl bloodraven explain {}", group.key.name);
+    let explain = plugin!(group.key, "explain");
     let finding = match durability::primary_count(group).filter(|_| primary::published(group) == Some(&site)) {
         Some(0) => report_lone_primary(group, problem),
         Some(count) if count < group.spec.semi_sync.wait_count && count >= durability::floor(group) => {
@@ -74,8 +77,8 @@ fn report_lone_primary(group: &Group, problem: Option<&str>) -> Finding {
     let lacking: Vec<&str> = lacking.map(|site| site.name.as_str()).collect();
     let (cause, fix) = if lacking.is_empty() {
         let fix = format!(
-            "remove that cause, or repair the replicas: kubectl bloodraven explain {} (k8s/runbook.md#mysqlprimaryalone)",
-            group.key.name
+            "remove that cause, or repair the replicas: {} (k8s/runbook.md#mysqlprimaryalone)",
+            plugin!(group.key, "explain")
         );
         (
             problem
@@ -97,7 +100,7 @@ fn report_lone_primary(group: &Group, problem: Option<&str>) -> Finding {
 
 fn install_plugins(group: &Group) -> String {
     format!(
-        "kubectl bloodraven prepare {}, which loads the plugins; the controllers configure the rest once a replica is connected",
-        group.key.name
+        "{}, which loads the plugins; the controllers configure the rest once a replica is connected",
+        plugin!(group.key, "prepare")
     )
 }

@@ -1,6 +1,7 @@
 //! Checks that external-dns reads the group's `DNSEndpoint`, which it ignores unless it runs with `--source=crd`.
 
 use crate::finding::Finding;
+use bloodraven_types::kubectl;
 
 /// An external-dns Deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,11 +20,7 @@ pub(crate) fn check_sources(deployments: &[ExternalDns]) -> Option<Finding> {
     if find(Some(true)).is_some() {
         return None;
     }
-    let skip = |reason: &str| {
-        Finding::note(format!(
-            "not checked: whether external-dns runs with --source=crd ({reason})"
-        ))
-    };
+    let skip = |reason: &str| Finding::skipped(format!("whether external-dns runs with --source=crd ({reason})"));
     Some(match (find(None), find(Some(false))) {
         (Some(ExternalDns { namespace, name, .. }), _) => {
             skip(&format!("Deployment {namespace}/{name} does not show its sources"))
@@ -34,9 +31,9 @@ pub(crate) fn check_sources(deployments: &[ExternalDns]) -> Option<Finding> {
              DNSEndpoint and the DNS record does not follow the primary"
         ))
         .with_fix(format!(
-            "add crd to sources in the values of its Helm chart; or add --source=crd to its arguments (kubectl \
-             --namespace {namespace} edit deployment {name}), and let it get, list and watch dnsendpoints and update \
-             dnsendpoints/status"
-        )),
+            "add crd to sources in the values of its Helm chart; or add --source=crd to its arguments ({}), and let it get, \
+                 list and watch dnsendpoints and update dnsendpoints/status",
+                kubectl!(namespace, "edit", "deployment", name)
+)),
     })
 }

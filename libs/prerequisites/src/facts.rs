@@ -44,8 +44,11 @@ pub struct Server {
     pub has_data: bool,
     /// The expiry of the server's TLS certificate as the server reports it. `None` without TLS.
     pub certificate_end: Option<String>,
-    /// The number of application events that would run if the event scheduler were on.
-    pub enabled_events: u64,
+    /// The list of application events that would run if the event scheduler were on.
+    pub enabled_events: Option<String>,
+    /// The list of other accounts than `root` and Bloodraven's that can log in over the network, and that `read_only` and
+    /// `offline_mode` do not stop.
+    pub privileged_accounts: Option<String>,
     /// The groups whose mark is on any of the server's accounts.
     pub group_marks: BTreeSet<String>,
     /// Whether a tablespace is encrypted.
@@ -145,13 +148,18 @@ pub fn fact_queries(users: &[&str]) -> String {
         ),
         "SHOW PRIVILEGES".to_owned(),
         "SHOW REPLICAS".to_owned(),
-        "SELECT @@GLOBAL.gtid_executed AS executed, IS_USED_LOCK('bloodraven.lease') IS NOT NULL AS sidecar, \
+        format!("SELECT @@GLOBAL.gtid_executed AS executed, IS_USED_LOCK('bloodraven.lease') IS NOT NULL AS sidecar, \
          (SELECT host FROM information_schema.processlist WHERE id = IS_USED_LOCK('bloodraven.lease')) AS sidecar_from, \
          IS_USED_LOCK('bloodraven.shutdown_library') IS NOT NULL AS shutdown_library, \
          IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS watches, EXISTS (SELECT 1 FROM information_schema.tables \
          WHERE table_type = 'BASE TABLE' AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) \
-         AS has_data, (SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED' AND event_schema <> 'bloodraven') AS events"
-            .to_owned(),
+         AS has_data, (SELECT GROUP_CONCAT(event_schema, '.', event_name ORDER BY event_schema, event_name SEPARATOR ', ') \
+         FROM information_schema.events WHERE status = 'ENABLED' AND event_schema <> 'bloodraven') AS events, \
+         (SELECT GROUP_CONCAT(user, '@', host ORDER BY user, host SEPARATOR ', ') FROM mysql.user WHERE account_locked = 'N' \
+         AND user NOT IN ('root', {names}) AND host NOT IN ('localhost', '127.0.0.1', '::1') AND (super_priv = 'Y' \
+         OR (user, host) IN (SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN' \
+         UNION SELECT to_user, to_host FROM mysql.role_edges JOIN mysql.global_grants ON (user, host) = (from_user, from_host) \
+         WHERE priv = 'CONNECTION_ADMIN'))) AS privileged"),
         "SELECT status AS status, event_definition AS body FROM information_schema.events WHERE event_schema = 'bloodraven' \
          AND event_name = 'lease_guard'"
             .to_owned(),
@@ -216,7 +224,8 @@ impl Server {
             has_shutdown_library: column_text(state, "shutdown_library") == "1",
             guard_watches: column_text(state, "watches") == "1",
             has_data: column_text(state, "has_data") == "1",
-            enabled_events: column_text(state, "events").parse().unwrap_or(0),
+            enabled_events: state.get("events").cloned().flatten(),
+            privileged_accounts: state.get("privileged").cloned().flatten(),
             group_marks: users.iter().filter_map(|row| row.get("mark")?.clone()).collect(),
             guard: guard.first().map(|row| Guard {
                 enabled: column_text(row, "status") == "ENABLED",

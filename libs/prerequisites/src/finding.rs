@@ -34,6 +34,9 @@ pub struct Finding {
     /// The code, if the finding is one of `status.sites[].problems`.
     #[serde(skip)]
     pub code: Option<String>,
+    /// Whether it names a check that could not be made.
+    #[serde(skip)]
+    pub is_skipped: bool,
 }
 
 impl Severity {
@@ -54,6 +57,14 @@ impl fmt::Display for Severity {
 }
 
 impl Finding {
+    /// A note about a check that could not be made.
+    pub fn skipped(what: impl fmt::Display) -> Self {
+        Self {
+            is_skipped: true,
+            ..Self::note(format!("not checked: {what}"))
+        }
+    }
+
     /// A finding about the group.
     pub fn new(severity: Severity, detail: impl Into<String>) -> Self {
         Self {
@@ -62,6 +73,7 @@ impl Finding {
             detail: escape_controls(&detail.into()),
             fix: None,
             code: None,
+            is_skipped: false,
         }
     }
 

@@ -9,7 +9,7 @@ use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{HELD_CONDITION, SiteSpec, SiteStatus};
 use bloodraven_types::preflight::{self, DryRun};
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp, command_line, kubectl, plugin};
 
 use crate::external_dns::{ExternalDns, check_sources};
 use crate::facts::Server;
@@ -71,11 +71,11 @@ pub struct Pods {
 }
 
 impl Objects {
-    /// A kubectl command in the controllers' namespace, with a placeholder if that is unknown.
-    fn controllers_command(&self, command: &str) -> String {
+    /// The command that lists objects in the controllers' namespace, with a placeholder if that is unknown.
+    fn list_command(&self, kinds: &str) -> String {
         match &self.controllers {
-            Some(namespace) => format!("kubectl --namespace {namespace} {command}"),
-            None => format!("kubectl --namespace NAMESPACE {command}, with the namespace of the controllers"),
+            Some(namespace) => kubectl!(namespace, "get", kinds),
+            None => kubectl!("NAMESPACE", "get", kinds) + ", with the namespace of the controllers",
         }
     }
 }
@@ -86,7 +86,14 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     let mut found: Vec<Finding> = group
         .problems
         .iter()
-        .map(|problem| Finding::error(problem.to_string()).with_fix(format!("kubectl edit mysqlfailovergroup {name}")))
+        .map(|problem| {
+            Finding::error(problem.to_string()).with_fix(kubectl!(
+                group.key.namespace,
+                "edit",
+                "mysqlfailovergroup",
+                name
+            ))
+        })
         .collect();
     found.extend(check_automation_hold(group));
     for status in &group.status.sites {
@@ -105,14 +112,22 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     for (secret, entry) in &objects.missing_secrets {
         let detail = format!("the group references a Secret or key that does not exist: {secret} ({entry})");
         let fix = format!(
-            "kubectl create secret generic {secret} --from-file={entry}=FILE; if the Secret exists: kubectl edit \
-             secret {secret}"
+            "{}; if the Secret exists: {}",
+            kubectl!(
+                group.key.namespace,
+                "create",
+                "secret",
+                "generic",
+                secret,
+                format!("--from-file={entry}=FILE")
+            ),
+            kubectl!(group.key.namespace, "edit", "secret", secret)
         );
         found.push(Finding::error(detail).with_fix(fix));
     }
     if objects.dry_run_timed_out {
         let detail = "no topology manager is responding for this group, so failover is unavailable";
-        let inspect = objects.controllers_command("get pods,leases");
+        let inspect = objects.list_command("pods,leases");
         let fix = format!("check that the controllers are running and can reach NATS and the API server: {inspect}");
         found.push(Finding::error(detail).with_fix(fix));
     }
@@ -123,12 +138,7 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
         insecure
             .map(|warning| Finding::warning(warning).with_fix("see k8s/docs/security.md#hardening-an-installation")),
     );
-    found.extend(
-        objects
-            .skipped
-            .iter()
-            .map(|what| Finding::note(format!("not checked: {what}"))),
-    );
+    found.extend(objects.skipped.iter().map(Finding::skipped));
     found
 }
 
@@ -137,14 +147,14 @@ fn check_automation_hold(group: &Group) -> Option<Finding> {
         .condition(HELD_CONDITION)
         .is_some_and(|condition| condition.status == "True");
     (group.status.planned_failover_hold.is_some() || by_condition).then(|| {
-        let fix = format!("kubectl bloodraven explain {}", group.key.name);
+        let fix = plugin!(group.key, "explain");
         Finding::error("an automation hold is in effect, so failover is suspended").with_fix(fix)
     })
 }
 
 fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
     let site = SiteName::new(&status.name);
-    let (mut found, name) = (Vec::new(), &group.key.name);
+    let mut found = Vec::new();
     let suffix = status
         .message
         .as_ref()
@@ -154,17 +164,15 @@ fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding
         Finding::error(detail).at_site(&site).with_fix(fix)
     };
     match status.state {
-        SiteState::Unreachable => found.push(without_answer(format!(
-            "unless the message names another cause, check that the server is running (kubectl get pods) and accepts \
-             the controllers' account (kubectl bloodraven prepare {name})"
-        ))),
+        SiteState::Unreachable => found.push(without_answer(format!("unless the message names another cause, check that the server is running ({}) and accepts the controllers' account \
+             ({})", kubectl!(group.key.namespace, "get", "pods"), plugin!(group.key, "prepare")))),
         SiteState::Saturated => found.push(without_answer(
             "find the clients with SHOW PROCESSLIST, or raise the limit with SET PERSIST max_connections = …"
                 .to_owned(),
         )),
         SiteState::Unknown | SiteState::Writable | SiteState::ReadOnly => {
             if let Some(message) = &status.message {
-                let fix = format!("kubectl bloodraven explain {name}");
+                let fix = plugin!(group.key, "explain");
                 let to_finding = if is_stopped_candidate(group, status) {
                     Finding::error
                 } else {
@@ -179,11 +187,12 @@ fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding
         }
     }
     if let Some(problem) = &status.sidecar_problem {
-        found.push(Finding::error(problem).at_site(&site).with_fix(sidecar_fix(name)));
+        found.push(Finding::error(problem).at_site(&site).with_fix(sidecar_fix(group)));
     }
     if let Some(end) = status.sidecar_certificate_end {
         let fix = format!(
-            "kubectl bloodraven prepare {name}, if prepare issued the certificate; otherwise see {}",
+            "{}, if prepare issued the certificate; otherwise see {}",
+            plugin!(group.key, "prepare"),
             Section::CertificateEnds.link()
         );
         let finding = check_certificate_expiry("the sidecar's or the controllers' certificate", end, now);
@@ -238,10 +247,11 @@ fn is_stopped_candidate(group: &Group, status: &SiteStatus) -> bool {
     has_stopped && site.is_some_and(|site| site.role == SiteRole::PrimaryCandidate)
 }
 
-fn sidecar_fix(group: &str) -> String {
+fn sidecar_fix(group: &Group) -> String {
     format!(
-        "check that the sidecar is running (kubectl get pods); kubectl bloodraven prepare {group} creates its \
-         account, guard and certificate; see {}",
+        "check that the sidecar is running ({}); {} creates its account, guard and certificate; see {}",
+        kubectl!(group.key.namespace, "get", "pods"),
+        plugin!(group.key, "prepare"),
         Section::SidecarNotReady.link()
     )
 }
@@ -266,10 +276,9 @@ fn check_pods(group: &Group, objects: &Objects) -> Vec<Finding> {
     let sites = &group.spec.sites;
     if sites.iter().all(|site| of(&site.name).count == 0) {
         let detail = "no site has pods in this namespace, so no role labels are set and no Service follows the primary";
-        let labels = sites.first().map(|site| labels(group, site)).unwrap_or_default();
+        let command = sites.first().map(|site| label_command(group, site)).unwrap_or_default();
         let fix = format!(
-            "ignore this if the servers run elsewhere; otherwise label each site's pod, for example: kubectl label \
-             pod POD {labels}"
+            "ignore this if the servers run elsewhere; otherwise label each site's pod, for example: {command}"
         );
         return vec![Finding::note(detail).with_fix(fix)];
     }
@@ -277,14 +286,14 @@ fn check_pods(group: &Group, objects: &Objects) -> Vec<Finding> {
     for site in sites {
         let seen = of(&site.name);
         if seen.count == 0 {
-            let labels = labels(group, site);
+            let command = label_command(group, site);
             let detail = "no pod has the site's labels, so its Service would have no endpoints after a failover";
-            let fix = format!("add the labels to the pod template, and until then: kubectl label pod POD {labels}");
+            let fix = format!("add the labels to the pod template, and until then: {command}");
             found.push(Finding::error(detail).at_site(&site.name).with_fix(fix));
         } else if group.status.active_site.as_ref() == Some(&site.name) && seen.primary == 0 {
             let detail = "this site is the primary, but no pod has the label shipstream.io/role=primary, so the -primary \
                  Service has no endpoints";
-            let inspect = objects.controllers_command("get pods");
+            let inspect = objects.list_command("pods");
             let fix = format!("check that bloodraven-publisher is running: {inspect}");
             found.push(Finding::error(detail).at_site(&site.name).with_fix(fix));
         }
@@ -292,16 +301,19 @@ fn check_pods(group: &Group, objects: &Objects) -> Vec<Finding> {
     found
 }
 
-/// The labels that select a site's pods.
-fn labels(group: &Group, site: &SiteSpec) -> String {
-    if site.pod_selector.is_empty() {
-        return format!(
-            "app.kubernetes.io/name=mysql app.kubernetes.io/instance={} shipstream.io/site={}",
-            group.key.name, site.name
-        );
+/// The command that gives a pod the labels of a site.
+fn label_command(group: &Group, site: &SiteSpec) -> String {
+    let selector = site.pod_selector.iter().map(|(key, value)| format!("{key}={value}"));
+    let mut labels: Vec<String> = selector.collect();
+    if labels.is_empty() {
+        labels = vec![
+            "app.kubernetes.io/name=mysql".to_owned(),
+            format!("app.kubernetes.io/instance={}", group.key.name),
+            format!("shipstream.io/site={}", site.name),
+        ];
     }
-    let labels = site.pod_selector.iter().map(|(key, value)| format!("{key}={value}"));
-    labels.collect::<Vec<_>>().join(" ")
+    let words = ["label", "pod", "POD"].map(str::to_owned).into_iter().chain(labels);
+    command_line::build(&group.key.namespace, words)
 }
 
 fn check_dns(group: &Group, objects: &Objects) -> Option<Finding> {
@@ -311,8 +323,12 @@ fn check_dns(group: &Group, objects: &Objects) -> Option<Finding> {
         .active_site
         .as_ref()
         .and_then(|active| group.site(active))?;
-    let (hostname, object) = (&spec.hostname, format!("dnsendpoint bloodraven-{}", group.key.name));
-    let fix = format!("check that bloodraven-publisher is running, then: kubectl get {object} -o yaml");
+    let name = format!("bloodraven-{}", group.key.name);
+    let (hostname, object) = (&spec.hostname, format!("dnsendpoint {name}"));
+    let fix = format!(
+        "check that bloodraven-publisher is running, then: {}",
+        kubectl!(group.key.namespace, "get", "dnsendpoint", name, "-o", "yaml")
+    );
     match objects.dns.as_ref()? {
         None => Some(
             Finding::error(format!(
@@ -338,8 +354,8 @@ fn check_rfc2136_record(group: &Group, objects: &Objects) -> Option<Finding> {
     let active = group.status.active_site.as_ref().and_then(|active| group.site(active));
     let wanted = active?.lb_ip.as_ref()?;
     match objects.resolved.as_ref()? {
-        Err(error) => Some(Finding::note(format!(
-            "not checked: whether {hostname} follows the primary, because this machine cannot resolve it ({error})"
+        Err(error) => Some(Finding::skipped(format!(
+            "whether {hostname} follows the primary, because this machine cannot resolve it ({error})"
         ))),
         Ok(found) if wanted.parse().is_ok_and(|wanted| !found.contains(&wanted)) => {
             let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -347,7 +363,7 @@ fn check_rfc2136_record(group: &Group, objects: &Objects) -> Option<Finding> {
                 "{hostname} resolves on this machine to {}, which is not the primary's lbIP {wanted}",
                 found.join(", ")
             );
-            let inspect = objects.controllers_command("get pods");
+            let inspect = objects.list_command("pods");
             let fix = format!(
                 "wait for the record's TTL; then check that bloodraven-publisher is running, and read its log: \
                      {inspect}"
@@ -369,31 +385,34 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
         };
         return Some(Finding::of_problem(severity, code, &finding.detail).at_site(site));
     }
-    let name = &group.key.name;
     let fix = match finding.check {
         Check::PrivilegeMissing | Check::ReplicationLoginFails => {
-            format!("kubectl bloodraven prepare {name}, with the passwords that the controllers have")
+            format!(
+                "{}, with the passwords that the controllers have",
+                plugin!(group.key, "prepare")
+            )
         }
         Check::ApiRightMissing => {
             "helm upgrade, or without Helm: kubectl apply -f k8s/rbac; k8s/optional has the roles for Secrets and nodes"
                 .to_owned()
         }
         Check::ProgramSilent => {
-            let inspect = objects.controllers_command("get pods");
+            let inspect = objects.list_command("pods");
             format!("check that the controller is running and can reach NATS and the API server: {inspect}")
         }
         Check::BinaryLogUnusable => option_file_fix("log_bin and log_replica_updates = ON"),
         Check::EventsDisabled => format!(
-            "kubectl bloodraven prepare {name}, which grants missing privileges; if the scheduler is OFF: SET PERSIST \
-             event_scheduler = ON"
+            "{}, which grants missing privileges; if the scheduler is OFF: SET PERSIST event_scheduler = ON",
+            plugin!(group.key, "prepare")
         ),
         Check::FollowersNeedReclone => {
             let site = finding.site.as_ref().map_or("SITE", SiteName::as_str);
-            format!("kubectl bloodraven reclone {name} {site} --cold")
+            plugin!(group.key, "reclone", site, "--cold")
         }
         // The finding has no field that says which data is hidden, so the fix covers both causes.
         Check::NotVisible => format!(
-            "for a missing privilege: kubectl bloodraven prepare {name}; for locks that cannot be seen, {}",
+            "for a missing privilege: {}; for locks that cannot be seen, {}",
+            plugin!(group.key, "prepare"),
             option_file_fix(
                 "performance_schema = ON and performance_schema_instrument = 'wait/lock/metadata/sql/mdl=ON'"
             )
@@ -406,7 +425,7 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
                 .as_ref()
                 .is_some_and(|site| !has_sidecar_problem(group, site)) =>
         {
-            sidecar_fix(name)
+            sidecar_fix(group)
         }
         Check::Request
         | Check::Claim

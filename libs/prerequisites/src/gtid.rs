@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use bloodraven_types::SiteName;
 use bloodraven_types::observation::GtidMode;
+use bloodraven_types::{SiteName, plugin};
 
 use crate::facts::Server;
 use crate::finding::Finding;
@@ -56,8 +56,8 @@ pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
             stopped_replicas.join(" and ")
         );
         let fix = format!(
-            "START REPLICA there, or fix the error that stops it; then kubectl bloodraven prepare {}",
-            view.survey.group.key.name
+            "START REPLICA there, or fix the error that stops it; then {}",
+            plugin!(view.survey.group.key, "prepare")
         );
         return vec![Need::manual(Finding::error(detail).with_fix(fix))];
     }

@@ -5,7 +5,7 @@
 //! only administrators can write: `prepare` holds the sidecar's lock or, if the sidecar is running, takes the server
 //! offline as for a clone.
 
-use bloodraven_types::SiteName;
+use bloodraven_types::{SiteName, kubectl, plugin};
 
 use crate::accounts;
 use crate::facts::Server;
@@ -30,14 +30,13 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
         let detail =
             "no sidecar holds its lock on the server, so the site can neither keep the write lease nor be promoted";
         let mut fix = format!(
-            "start bloodraven-sidecar next to the server; if it is already running, check its log for the error \
-             (kubectl logs POD --all-containers; group {group}, site {site})"
+            "start bloodraven-sidecar next to the server; if it is already running, check its log for the error ({}; group \
+             {group}, site {site})",
+            kubectl!(view.survey.group.key.namespace, "logs", "POD", "--all-containers")
         );
         if accounts::refuses_remote_sidecar(view, site, server) {
-            fix.push_str(&format!(
-                ". A sidecar that connects by host name, rather than the socket or 127.0.0.1, needs an account for \
-                 its pod's address: kubectl bloodraven prepare {group} --from sidecar=ADDRESS"
-            ));
+            fix.push_str(&format!(". A sidecar that connects by host name, rather than the socket or 127.0.0.1, needs an account for its pod's \
+                 address: {}", plugin!(view.survey.group.key, "prepare", "--from", "sidecar=ADDRESS")));
         }
         found.push(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)));
     }
@@ -70,7 +69,6 @@ fn check_offline_mode(view: &View<'_>, site: &SiteName, server: &Server) -> Opti
 }
 
 fn check_guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
-    let group = &view.survey.group.key.name;
     let detail = match &server.guard {
         None => "the guard is not installed, so nothing fences the server if its sidecar is lost",
         Some(guard) if !guard.enabled => "the guard is disabled",
@@ -91,8 +89,8 @@ fn check_guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need
     if view.is_primary(site) && !server.is_fenced() {
         if !server.has_sidecar {
             let fix = format!(
-                "start bloodraven-sidecar next to the server first, or the guard would stop writes within a second; \
-                 then kubectl bloodraven prepare {group}"
+                "start bloodraven-sidecar next to the server first, or the guard would stop writes within a second; then {}",
+                plugin!(view.survey.group.key, "prepare")
             );
             return Some(Need::manual(finding.with_fix(fix)));
         }

@@ -9,6 +9,7 @@
 //! `prepare` could fix. This crate does no I/O and holds no passwords: statements contain placeholders for them.
 
 mod accounts;
+mod applications;
 mod backups;
 mod caches;
 mod channel;
@@ -33,6 +34,8 @@ mod survey;
 mod taints;
 mod variables;
 
+pub use applications::check_application_accounts;
+pub use backups::check_backups_exist;
 pub use caches::BREAK_ON_RESTART;
 pub use external_dns::ExternalDns;
 pub use facts::{Account, FactsError, Guard, Row, Server, Table, fact_queries};

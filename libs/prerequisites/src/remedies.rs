@@ -77,8 +77,13 @@ fn plan_remedy(
         ),
         Remedy::PreserveCommitOrder => (Stage::Settings, commit_order_statements(server)),
         Remedy::StartScheduler => {
-            if let count @ 1.. = server.enabled_events {
-                finding.detail = format!("{}; enabling it also starts {count} application events", finding.detail);
+            if let Some(events) = &server.enabled_events {
+                finding.detail = format!(
+                    "{}; enabling the scheduler would start the events {events}",
+                    finding.detail
+                );
+                let fix = "disable those that must not run with ALTER EVENT … DISABLE; if the others may: SET PERSIST event_scheduler = ON";
+                return Some(Need::manual(finding.with_fix(fix)));
             }
             (Stage::Settings, persist("event_scheduler", "ON"))
         }

@@ -1,6 +1,7 @@
 //! Checks that a shutdown cannot confirm commits that no replica has received.
 
 use bloodraven_failover::durability;
+use bloodraven_types::plugin;
 
 use crate::finding::Finding;
 use crate::survey::Survey;
@@ -11,10 +12,10 @@ pub fn check_shutdown_libraries(survey: &Survey<'_>) -> Vec<Finding> {
     let detail = "mysqld has not loaded the shutdown library, so a SIGTERM or SHUTDOWN of this site as the primary can confirm \
                   commits that no replica has received";
     let fix = format!(
-        "upgrade the mysql-group chart, or apply the current k8s/examples/sidecar.yaml; then kubectl bloodraven rollout {}. \
-         In other setups, run bloodraven-sidecar install-shutdown-library DIRECTORY, start mysqld with the printed path in \
-         LD_PRELOAD, and set sidecar.socket (k8s/docs/reference/shutdown.md)",
-        group.key.name
+        "upgrade the mysql-group chart, or apply the current k8s/examples/sidecar.yaml; then {}. In other setups, run \
+         bloodraven-sidecar install-shutdown-library DIRECTORY, start mysqld with the printed path in LD_PRELOAD, and set \
+         sidecar.socket (k8s/docs/reference/shutdown.md)",
+        plugin!(group.key, "rollout")
     );
     let lacks_library =
         |site| (survey.servers.get(site)).is_some_and(|server| server.has_sidecar && !server.has_shutdown_library);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bloodraven_types::enums::SiteRole;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, plugin};
 
 use crate::facts::Server;
 use crate::finding::Finding;
@@ -74,7 +74,7 @@ impl Survey<'_> {
                         names.join(" and ")
                     )
                 };
-                let fix = format!("kubectl bloodraven prepare {} --primary SITE", self.group.key.name);
+                let fix = plugin!(self.group.key, "prepare", "--primary", "SITE");
                 Finding::error(detail).with_fix(fix)
             })
     }
@@ -98,7 +98,7 @@ impl View<'_> {
 
     /// A need that `prepare` fixes with these steps.
     pub(crate) fn automatic(&self, finding: Finding, steps: Vec<Step>) -> Need {
-        let fix = format!("kubectl bloodraven prepare {}", self.survey.group.key.name);
+        let fix = plugin!(self.survey.group.key, "prepare");
         Need {
             finding: finding.with_fix(fix),
             steps,
@@ -147,13 +147,10 @@ impl View<'_> {
         });
         match source {
             Some(primary) => self.automatic(finding, step(primary, Action::RunLogged(statements))),
-            None => {
-                let name = &self.survey.group.key.name;
-                Need::manual(finding.with_fix(format!(
-                    "stop the sidecar of {site}, which keeps its server read-only; run kubectl bloodraven prepare \
-                     {name}; then start the sidecar"
-                )))
-            }
+            None => Need::manual(finding.with_fix(format!(
+                "stop the sidecar of {site}, which keeps its server read-only; run {}; then start the sidecar",
+                plugin!(self.survey.group.key, "prepare")
+            ))),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::taints::{TAINT_EFFECT, TAINT_VALUE, Toleration, find_toleration, format_taint_key};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, kubectl};
 
 use crate::finding::Finding;
 
@@ -40,8 +40,8 @@ pub(crate) fn check_tolerations(group: &Group, pods: &[PodTolerations]) -> Vec<F
             pod.pod
         );
         let fix = format!(
-            "put {{key: {key}, operator: Exists, effect: {TAINT_EFFECT}}} first in the tolerations of the pod template: \
-             kubectl edit statefulset NAME"
+            "put {{key: {key}, operator: Exists, effect: {TAINT_EFFECT}}} first in the tolerations of the pod template: {}",
+            kubectl!(group.key.namespace, "edit", "statefulset", "NAME")
         );
         Some(rate(detail).at_site(&pod.site).with_fix(fix))
     };

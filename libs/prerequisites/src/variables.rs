@@ -1,6 +1,6 @@
 //! Checks how a server starts: its administrative port, the clone plugin, and `super_read_only`.
 
-use bloodraven_types::SiteName;
+use bloodraven_types::{SiteName, plugin};
 
 use crate::facts::Server;
 use crate::finding::Finding;
@@ -23,8 +23,7 @@ pub(crate) fn run(stage: Stage, site: &SiteName, statements: Vec<Sql>) -> Step {
 }
 
 /// The commands that restart a server.
-pub(crate) const RESTART_COMMANDS: &str =
-    "systemctl restart mysqld (on Debian and Ubuntu: mysql), or kubectl delete pod POD";
+pub(crate) const RESTART_COMMANDS: &str = "systemctl restart mysqld (on Debian and Ubuntu: mysql), or delete its pod";
 
 /// The fix for settings that can be changed only in the server's configuration file.
 pub(crate) fn option_file_fix(lines: &str) -> String {
@@ -91,9 +90,8 @@ fn check_starts_read_only(view: &View<'_>, site: &SiteName, server: &Server) -> 
     let is_opened_again = view.survey.is_managed && (server.has_sidecar || !view.has_lease());
     if view.primary.is_none() || view.is_primary(site) && !is_opened_again {
         let fix = format!(
-            "start the site's sidecar and the controllers, which make the primary writable after each restart; then \
-             kubectl bloodraven prepare {}",
-            view.survey.group.key.name
+            "start the site's sidecar and the controllers, which make the primary writable after each restart; then {}",
+            plugin!(view.survey.group.key, "prepare")
         );
         return Some(Need::manual(finding.with_fix(fix)));
     }

@@ -14,6 +14,7 @@ pub mod bounds;
 pub mod cache;
 pub mod cache_snapshot;
 pub mod command;
+pub mod command_line;
 pub mod components;
 pub mod data_problems;
 pub mod emergency;

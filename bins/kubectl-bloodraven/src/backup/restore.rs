@@ -7,10 +7,10 @@ use bloodraven_archive::{Point, check_request, running_operation};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::RESTORE_DRY_RUN;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest};
+use bloodraven_types::{GroupKey, command_line};
 
 use super::session::{POLL_INTERVAL, Session, Stop, new_id};
 use crate::api::Server;
-use crate::args::Cluster;
 use crate::args::backup::Restore;
 use crate::exit;
 use crate::render::backup::{describe_point, restore_plan};
@@ -20,7 +20,7 @@ const PINNED_SUFFIX: &str = "-pinned";
 const MAX_DRY_RUN_ATTEMPTS: u32 = 10;
 
 /// Plans, starts, follows or cancels a restore.
-pub(crate) async fn restore(server: &Server, cluster: &Cluster, options: &Restore) -> Result<u8> {
+pub(crate) async fn restore(server: &Server, options: &Restore) -> Result<u8> {
     if let Some(other) = options.confirm.as_ref().filter(|name| **name != options.group) {
         let problem = format!(
             "not restored: --confirm names {other:?}, but the group is {}",
@@ -49,13 +49,13 @@ pub(crate) async fn restore(server: &Server, cluster: &Cluster, options: &Restor
             let requested = [kind, OperationKind::TableRestore].into_iter().find(is_requested);
             super::cancel(session, requested.unwrap_or(kind)).await
         } else {
-            run(session, cluster, options).await
+            run(session, options).await
         }
     };
     Box::pin(session.run(work)).await
 }
 
-async fn run(session: &mut Session<'_>, cluster: &Cluster, options: &Restore) -> Result<u8> {
+async fn run(session: &mut Session<'_>, options: &Restore) -> Result<u8> {
     session.wait_for_archiver().await?;
     let (kind, wanted) = (restore_kind(options), build_request(options));
     while !options.dry_run && session.group.annotation(kind.annotation()).is_some() {
@@ -102,7 +102,7 @@ async fn run(session: &mut Session<'_>, cluster: &Cluster, options: &Restore) ->
         &session.group,
         &planned,
         plan,
-        &base_command(cluster, options),
+        &base_command(&session.group.key, options),
     ));
     if options.dry_run {
         session.print_text("This was a dry run; no data was changed.");
@@ -244,31 +244,21 @@ async fn follow(session: &mut Session<'_>, options: &Restore) -> Result<u8> {
     session.report(&operation)
 }
 
-/// The command without a point. It repeats the cluster's options, so that a pasted copy reaches the same group.
-fn base_command(cluster: &Cluster, options: &Restore) -> String {
-    let kubeconfig = cluster.kubeconfig.as_ref().map(|path| path.display().to_string());
-    let flags = [
-        ("kubeconfig", &kubeconfig),
-        ("context", &cluster.context),
-        ("namespace", &cluster.namespace),
-        ("from", &options.from),
-        ("into", &options.into),
-    ];
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@".contains(c);
-    let mut command = format!("kubectl bloodraven restore {}", options.group);
+/// The command without a point.
+fn base_command(key: &GroupKey, options: &Restore) -> String {
     // After a search for a table, a pasted copy must not replace all data.
     let tables = if options.table.is_empty() {
         &options.search
     } else {
         &options.table
     };
-    let flags = flags.into_iter().map(|(flag, value)| (flag, value.as_ref()));
-    for (flag, value) in flags.chain(tables.iter().map(|table| ("table", Some(table)))) {
-        match value {
-            Some(value) if value.chars().all(is_plain) => command.push_str(&format!(" --{flag} {value}")),
-            Some(value) => command.push_str(&format!(" --{flag} '{}'", value.replace('\'', r"'\''"))),
-            None => {}
-        }
-    }
-    command
+    let flags = [("--from", options.from.as_ref()), ("--into", options.into.as_ref())];
+    let flags = flags
+        .into_iter()
+        .chain(tables.iter().map(|table| ("--table", Some(table))));
+    let flags = flags
+        .filter_map(|(flag, value)| Some([flag, value?.as_str()]))
+        .flatten();
+    let words = ["bloodraven", "restore", &key.name].into_iter().chain(flags);
+    command_line::build(&key.namespace, words.map(str::to_owned))
 }

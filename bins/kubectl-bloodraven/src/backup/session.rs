@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use bloodraven_archive::running_operation;
-use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase};
 use bloodraven_types::text::escape_controls;
+use bloodraven_types::{Group, kubectl, plugin};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
@@ -243,7 +243,7 @@ impl<'a> Session<'a> {
     /// Prints the result for `-o json` and `-o yaml`.
     pub(super) fn print_document(&self, result: &impl Serialize) -> Result<()> {
         if self.is_structured() {
-            print!("{}", self.output.serialize(&serde_json::to_value(result)?)?);
+            crate::terminal::print_document(&self.output.serialize(&serde_json::to_value(result)?)?);
         }
         Ok(())
     }
@@ -307,21 +307,23 @@ impl<'a> Session<'a> {
         };
         if with_timeout(removal).await.is_err() {
             let (namespace, name) = (&self.group.key.namespace, &self.group.key.name);
-            eprintln!(
-                "warning: the request may still take effect; withdraw it with: kubectl annotate -n {namespace} mfg {name} {key}-"
-            );
+            let command = kubectl!(namespace, "annotate", "mysqlfailovergroup", name, format!("{key}-"));
+            eprintln!("warning: the request may still take effect; withdraw it with: {command}");
         }
     }
 
     /// What continues after this command has exited.
     fn describe_remainder(&self) -> String {
-        let (kind, name) = (self.kind, &self.group.key.name);
+        let kind = self.kind;
         let state = match running_operation(&self.group, kind) {
             Some(_) if self.is_queued() => format!("the {kind} stays queued"),
             Some(running) => format!("{kind} {} continues in the background", running.id),
             None => return format!("no {kind} is running"),
         };
-        format!("{state}; follow it with: kubectl bloodraven status {name} --watch")
+        format!(
+            "{state}; follow it with: {}",
+            plugin!(self.group.key, "status", "--watch")
+        )
     }
 }
 

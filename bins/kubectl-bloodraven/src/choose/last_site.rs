@@ -18,7 +18,7 @@ use bloodraven_types::annotation::{
 };
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, SiteState, plugin};
 use serde_json::json;
 
 use crate::api::{GroupPatch, Server, WriteOutcome};
@@ -44,11 +44,7 @@ pub(crate) struct Takeover {
 
 /// The command that promotes the site.
 pub(crate) fn command(group: &Group, site: &SiteName) -> String {
-    let key = &group.key;
-    format!(
-        "kubectl bloodraven choose {} {site} --accept-loss --confirm-stopped --namespace {}",
-        key.name, key.namespace
-    )
+    plugin!(group.key, "choose", site, "--accept-loss", "--confirm-stopped")
 }
 
 /// The site to recommend when no candidate is left: the one that responds and has the most transactions.
@@ -109,7 +105,7 @@ fn are_other_candidates_lost(group: &Group, site: &SiteName) -> bool {
 
 /// Checks that the site can take over, and describes the consequences.
 pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
-    let (name, role) = (&group.key.name, crate::site_work::find_site(group, site)?.role);
+    let role = crate::site_work::find_site(group, site)?.role;
     let is_stuck = live_run(group).is_some_and(|run| run.wait_reason.is_some_and(needs_another_site));
     ensure!(
         writable_sites(group).is_empty() && (is_stuck || are_other_candidates_lost(group, site)),
@@ -122,7 +118,8 @@ pub(crate) fn plan(group: &Group, site: &SiteName) -> anyhow::Result<Takeover> {
     ensure!(state_of(group, site) == SiteState::ReadOnly, "{site} does not respond");
     ensure!(
         !fitness::is_paused(group, site),
-        "{site} is paused; first run: kubectl bloodraven resume {name} {site}"
+        "{site} is paused; first run: {}",
+        plugin!(group.key, "resume", site)
     );
     ensure!(
         !restore::is_replacing_data(group),
@@ -310,10 +307,10 @@ pub(super) async fn run(server: &Server, options: &Choose, mut group: Group) -> 
         tokio::time::sleep(POLL_INTERVAL).await;
         group = server.group(&options.group).await?;
     }
-    let (name, namespace) = (&group.key.name, &group.key.namespace);
     if writable_sites(&group) != [site.as_str()] {
         eprintln!(
-            "{site} is not the primary, and the changes to the group remain; see: kubectl bloodraven explain {name} --namespace {namespace}"
+            "{site} is not the primary, and the changes to the group remain; see: {}",
+            plugin!(group.key, "explain")
         );
         return Ok(exit::NOT_STARTED);
     }

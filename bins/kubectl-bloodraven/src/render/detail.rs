@@ -3,7 +3,7 @@
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, plugin};
 
 use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
@@ -67,10 +67,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
                 ("Reason", hold.reason.to_string()),
                 ("Since", format!("{} ({})", hold.hold_time, ago(hold.hold_time, now))),
                 ("Sites to check", list(&hold.ambiguous_sites)),
-                (
-                    "To acknowledge",
-                    format!("kubectl bloodraven ack-planned-failover-hold {}", group.key.name),
-                ),
+                ("To acknowledge", plugin!(group.key, "ack-planned-failover-hold")),
             ],
         ));
     }

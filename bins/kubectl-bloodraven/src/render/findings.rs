@@ -22,9 +22,29 @@ pub(crate) fn findings(found: &[Finding]) -> String {
     let count = |severity| found.iter().filter(|finding| finding.severity == severity).count();
     let (errors, warnings) = (count(Severity::Error), count(Severity::Warning));
     if errors + warnings == 0 {
-        text.push_str("no errors and no warnings\n");
+        text.push_str("no errors and no warnings");
     } else {
-        text.push_str(&format!("errors: {errors}, warnings: {warnings}\n"));
+        text.push_str(&format!("errors: {errors}, warnings: {warnings}"));
     }
+    if found.iter().any(|finding| finding.is_skipped) {
+        text.push_str(", but some checks were not made; see \"not checked\" above");
+    }
+    text.push('\n');
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The summary is an all-clear only if every check was made.
+    #[test]
+    fn the_summary_admits_skipped_checks() {
+        assert!(findings(&[Finding::note("a remark")]).ends_with("\nno errors and no warnings\n"));
+        let text = findings(&[Finding::skipped("the servers")]);
+        assert!(
+            text.contains("not checked: the servers") && text.contains("but some checks were not made"),
+            "{text}"
+        );
+    }
 }

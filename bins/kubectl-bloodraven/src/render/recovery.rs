@@ -4,7 +4,7 @@ use bloodraven_failover::restore::deferred;
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, plugin};
 
 use super::formatting::{ago, or_placeholder};
 use super::report::Report;
@@ -50,7 +50,7 @@ fn explain_stopped_replication() -> (String, String) {
 }
 
 fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState) -> (String, String) {
-    let (name, of) = (&group.key.name, &site.name);
+    let of = &site.name;
     match state {
         RecoveryState::RecoveryInProgress => (
             "the site is being configured as a replica of the primary".to_owned(),
@@ -66,8 +66,8 @@ fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState
                     count = counted(count, "errant transaction")
                 ),
                 format!(
-                    "save any data that you need from them, then run: kubectl bloodraven reclone {name} {of} \
-                     --gtid-prefix {prefix}"
+                    "save any data that you need from them, then run: {}",
+                    plugin!(group.key, "reclone", of, "--gtid-prefix", prefix)
                 ),
             )
         }
@@ -78,7 +78,7 @@ fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState
         ),
         RecoveryState::NeedsReclone => (
             "the transactions that the site needs are no longer available from any other site".to_owned(),
-            format!("kubectl bloodraven reclone {name} {of} --cold"),
+            plugin!(group.key, "reclone", of, "--cold"),
         ),
     }
 }

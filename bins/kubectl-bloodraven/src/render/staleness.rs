@@ -8,7 +8,7 @@ use bloodraven_failover::status::history;
 use bloodraven_failover::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
 use bloodraven_failover::view::primary;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteState, Timestamp, plugin};
 
 use super::formatting::ago;
 use super::report::Report;
@@ -93,8 +93,9 @@ pub(super) fn unmanaged_warning(group: &Group, liveness: &Liveness, now: Timesta
         return Report::default();
     };
     let next = format!(
-        "check that bloodraven-topology-manager is running and watches namespace {}: kubectl bloodraven doctor {}",
-        group.key.namespace, group.key.name
+        "check that bloodraven-topology-manager is running and watches namespace {}: {}",
+        group.key.namespace,
+        plugin!(group.key, "doctor")
     );
     let why = "failover is unavailable, and the site states shown here may be out of date";
     Report::block(&state, why, None, &next).with_blank_line()

@@ -6,6 +6,7 @@ use std::fmt;
 use anyhow::{Context, anyhow};
 use bloodraven_types::encryption::KeyNumber;
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
+use bloodraven_types::requirements::{self, Version};
 use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -56,6 +57,8 @@ pub(super) struct Member {
     pub(super) has_rejected_settings: bool,
     /// Why the pod cannot be scheduled, or one of its containers does not run.
     pub(super) start_problem: Option<String>,
+    /// The MySQL release series that the tag of the next pod's image names.
+    pub(super) next_series: Option<(u32, u32)>,
     /// The Secret from which the next pod builds its keyring.
     pub(super) key_secret: Option<String>,
     /// The newest key that this pod has.
@@ -121,6 +124,7 @@ pub(super) fn find(group: &Group, sets: &[DynamicObject], pods: &[DynamicObject]
                 is_outdated: pod.is_some() && labels.get("controller-revision-hash").map(String::as_str) != revision,
                 has_rejected_settings: pod.is_some_and(has_rejected_settings),
                 start_problem: pod.and_then(start_problem),
+                next_series: image_series(set).filter(|_| workload == Workload::Mysql),
                 key_secret: key_secret(set),
                 key: pod.and_then(staged_key),
                 next_key: None,
@@ -171,6 +175,18 @@ fn start_problem(pod: &DynamicObject) -> Option<String> {
     reasons
         .find(|reason| START_PROBLEMS.contains(reason))
         .map(str::to_owned)
+}
+
+/// Another tag, such as `9`, `lts` or the number of a build, does not tell the series. Nor does one beside a digest.
+fn image_series(set: &DynamicObject) -> Option<(u32, u32)> {
+    let containers = || items(&set.data, "/spec/template/spec/containers");
+    let named = containers().find(|container| container.get("name").is_some_and(|name| name == "mysql"));
+    let image = named.or_else(|| containers().next())?.get("image")?.as_str()?;
+    let (_, tag) = image
+        .rsplit_once(':')
+        .filter(|(_, tag)| tag.contains('.') && !tag.contains('/'))?;
+    let Version(major, minor, _) = Version::read(tag)?;
+    (major >= requirements::MYSQL.0).then_some((major, minor))
 }
 
 fn key_secret(set: &DynamicObject) -> Option<String> {

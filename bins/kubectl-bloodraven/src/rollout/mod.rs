@@ -18,7 +18,7 @@ use bloodraven_failover::cache_topology::vacate_request;
 use bloodraven_failover::encryption::rotation_mark;
 use bloodraven_failover::ownership::claimant::Claimant;
 use bloodraven_types::annotation::{ROTATING_KEYRING, VACATE_CACHE};
-use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState};
+use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState, kubectl};
 
 use self::cache_upgrade::Outcome;
 use self::members::{Member, Workload};
@@ -161,8 +161,9 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administr
         };
         if step_start.elapsed() >= options.timeout {
             let problem = format!(
-                "no progress for {:?}: {reason}; if a pod does not start, read its log: kubectl logs POD --all-containers",
-                options.timeout
+                "no progress for {:?}: {reason}; if a pod does not start, read its log: {}",
+                options.timeout,
+                kubectl!(server.namespace(), "logs", "POD", "--all-containers")
             );
             return Ok(report_stop(exit::NOT_STARTED, &problem));
         }

@@ -14,7 +14,8 @@ use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::requirements::Version;
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp, kubectl};
 
 use super::members::{Member, SETTINGS_REJECTION, Workload};
 use crate::request::no_candidate_message;
@@ -103,12 +104,15 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
                 .any(|master| !master.is_outdated)
     };
 
+    if let Some(refusal) = outdated().find_map(|member| check_series(group, member)) {
+        return refusal;
+    }
     let mut current = members.iter().filter(|member| !member.is_outdated);
     if let Some(Member { pod, .. }) = current.clone().find(|member| member.has_rejected_settings) {
         return Step::Refuse(format!(
-            "{SETTINGS_REJECTION} in pod {pod}, and falls back to its previous ones. For the error, run: kubectl --namespace {} \
-             logs {pod} --container mysql --previous\nCorrect the settings and upgrade again, or delete the pod to retry them",
-            group.key.namespace
+            "{SETTINGS_REJECTION} in pod {pod}, and falls back to its previous ones. For the error, run: {}\n\
+             Correct the settings and upgrade again, or delete the pod to retry them",
+            kubectl!(group.key.namespace, "logs", pod, "--container", "mysql", "--previous")
         ));
     }
     if let Some(problem) = current.find_map(|member| problem(group, member)) {
@@ -240,6 +244,17 @@ fn is_down(group: &Group, member: &Member) -> bool {
 fn restart(group: &Group, member: &Member) -> Step {
     let refusal = (member.workload == Workload::Mysql).then(|| check_acknowledgers(group, &member.site));
     refusal.flatten().unwrap_or_else(|| Step::Restart(member.clone()))
+}
+
+/// Refuses an image that cannot open the site's data.
+fn check_series(group: &Group, member: &Member) -> Option<Step> {
+    let version = fitness::status_of(group, &member.site)?.version.as_deref()?;
+    let Version(major, minor, _) = Version::read(version)?;
+    let (next_major, next_minor) = member.next_series.filter(|next| *next < (major, minor))?;
+    Some(Step::Refuse(format!(
+        "{member} would restart with MySQL {next_major}.{next_minor}, which cannot open the data of MySQL {version}; set the image \
+         back to {major}.{minor} or later. To go back on a replica, give it an empty volume"
+    )))
 }
 
 /// Refuses if commits would wait without the acknowledgements of `site`.

@@ -55,6 +55,7 @@ fn member(site: &str, pod: &str, is_outdated: bool) -> Member {
         is_outdated,
         has_rejected_settings: false,
         start_problem: None,
+        next_series: None,
         key_secret: None,
         key: None,
         next_key: None,
@@ -399,4 +400,32 @@ fn rejected_settings_stop_the_rollout_until_they_change() {
     cluster.member("mysql-ord").is_outdated = true;
     cluster.member("mysql-pdx").is_outdated = false;
     cluster.assert_restarts("mysql-ord");
+}
+
+/// No pod restarts while any would get an image of an older series than its data. A tag that names no series is not judged.
+#[test]
+fn an_older_series_is_refused() {
+    let group = Fixture::idle().group();
+    let labels = json!({ NAME_LABEL: "mysql", INSTANCE_LABEL: "orders", SITE_LABEL: "pdx" });
+    for (image, is_refused) in [
+        ("mysql:8.4", true),
+        ("example.com:5000/percona:9.6.0-1", true),
+        ("mysql:9.7.0", false),
+        ("mysql:9", false),
+        ("mysql:1.2", false),
+        ("mysql:8.4@sha256:00", false),
+        ("10.0.0.1:5000/8.4", false),
+    ] {
+        let mut set = stateful_set(1, &labels);
+        set.data["spec"]["template"]["spec"] = json!({ "containers": [{ "name": "mysql", "image": image }] });
+        let mut cluster = Cluster::outdated(|_| true);
+        cluster.server("iad").version = Some("9.7.4-2".to_owned());
+        cluster.members[0].next_series = find(&group, &[set], &[])[0].next_series;
+        let step = cluster.step();
+        assert_eq!(
+            matches!(&step, Step::Refuse(why) if why.contains("9.7.4")),
+            is_refused,
+            "{image}: {step}"
+        );
+    }
 }

@@ -11,7 +11,7 @@ use bloodraven_prerequisites::{
 };
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::query;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, kubectl};
 
 use super::args::Access;
 use super::client::{Client, Refusal, Target};
@@ -66,7 +66,9 @@ pub(crate) async fn connect_to_sites(
         let target = target(site, route, access, login);
         match sites.client.connect(&target).await {
             Ok(()) => sites.reached.push(site.name.clone()),
-            Err(refusal) => sites.unread.push(unreadable_site_finding(&site.name, route, &refusal)),
+            Err(refusal) => sites
+                .unread
+                .push(unreadable_site_finding(group, &site.name, route, &refusal)),
         }
     }
     sites.routes = routes;
@@ -75,7 +77,7 @@ pub(crate) async fn connect_to_sites(
     Ok(sites)
 }
 
-fn unreadable_site_finding(site: &SiteName, route: &Route, refusal: &Refusal) -> Finding {
+fn unreadable_site_finding(group: &Group, site: &SiteName, route: &Route, refusal: &Refusal) -> Finding {
     let forwarding_failure = route.forwarding_failure().filter(|_| refusal.code.is_none());
     let fix = if refusal.code.is_some() {
         "use an administrator account that may connect from here; through a forwarded port, the client address is \
@@ -83,8 +85,9 @@ fn unreadable_site_finding(site: &SiteName, route: &Route, refusal: &Refusal) ->
             .to_owned()
     } else {
         format!(
-            "check that the server is running (kubectl get pods); if this machine reaches it at another address, \
-             pass --address {site}=HOST:PORT"
+            "check that the server is running ({}); if this machine reaches it at another address, pass --address \
+             {site}=HOST:PORT",
+            kubectl!(group.key.namespace, "get", "pods")
         )
     };
     let cause = forwarding_failure.unwrap_or_else(|| refusal.to_string());
@@ -127,8 +130,8 @@ impl Sites {
             };
             if let Some(why) = unsupported_reason(&ask(PRODUCT_QUERY).await?) {
                 let fix = format!(
-                    "upgrade the server, or point the site at another one: kubectl edit mysqlfailovergroup {}",
-                    group.key.name
+                    "upgrade the server, or point the site at another one: {}",
+                    kubectl!(group.key.namespace, "edit", "mysqlfailovergroup", group.key.name)
                 );
                 self.unread.push(Finding::error(why).at_site(site).with_fix(fix));
                 continue;
@@ -228,6 +231,7 @@ mod tests {
         ] {
             let detail = "no".to_owned();
             let found = unreadable_site_finding(
+                &crate::fixture::Fixture::idle().group(),
                 &SiteName::new("pdx"),
                 &Route::direct("db", 3306),
                 &Refusal { code, detail },

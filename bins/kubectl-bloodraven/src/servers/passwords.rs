@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use bloodraven_prerequisites::{AccountSpec, Role};
-use bloodraven_types::Group;
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use bloodraven_types::tls::TlsMode;
+use bloodraven_types::{Group, kubectl};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt as _};
@@ -177,8 +177,15 @@ async fn read_own_account(
     let secret = api.get(name).await.with_context(place)?;
     if secret.labels().get(CREDENTIALS_LABEL) != Some(owner) {
         bail!(
-            "{} is not labelled for this group; if it belongs to it, run: kubectl label secret {name} {CREDENTIALS_LABEL}={owner}",
-            place()
+            "{} is not labelled for this group; if it belongs to it, run: {}",
+            place(),
+            kubectl!(
+                group.key.namespace,
+                "label",
+                "secret",
+                name,
+                format!("{CREDENTIALS_LABEL}={owner}")
+            )
         );
     }
     let data = secret.data.unwrap_or_default();

@@ -2,9 +2,9 @@
 
 use bloodraven_failover::durability;
 use bloodraven_prerequisites::Finding;
-use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::pods::is_mysql_pod;
+use bloodraven_types::{Group, kubectl, plugin};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::Value;
@@ -34,8 +34,8 @@ pub(crate) async fn check_restarts(server: &Server, group: &Group) -> Vec<Findin
     let sets = match pods::list_stateful_sets(server, &group.key.namespace).await {
         Ok(sets) => sets,
         Err(error) => {
-            found.push(Finding::note(format!(
-                "not checked: the sites' StatefulSets ({})",
+            found.push(Finding::skipped(format!(
+                "the sites' StatefulSets ({})",
                 root_cause(&error)
             )));
             Vec::new()
@@ -45,7 +45,7 @@ pub(crate) async fn check_restarts(server: &Server, group: &Group) -> Vec<Findin
         let mut own: Vec<Finding> = check_termination(group, pod).into_iter().collect();
         let set = sets.iter().find(|set| set.owns_pod(&pod.name()));
         let rolling = set.filter(|set| !set.updates_on_delete());
-        own.extend(rolling.map(|set| report_rolling_update(&set.name())));
+        own.extend(rolling.map(|set| report_rolling_update(group, &set.name())));
         if pod.has_readiness_probe("/available") {
             own.extend(check_service(server, group, site).await);
         }
@@ -84,16 +84,23 @@ fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
     } else {
         Finding::warning(format!("{detail} cause an emergency failover"))
     };
-    Some(finding.with_fix(format!("{change}; then kubectl bloodraven rollout {}", group.key.name)))
+    Some(finding.with_fix(format!("{change}; then {}", plugin!(group.key, "rollout"))))
 }
 
-fn report_rolling_update(name: &str) -> Finding {
+fn report_rolling_update(group: &Group, name: &str) -> Finding {
     let detail = format!(
         "StatefulSet {name} does not use updateStrategy OnDelete, so a change restarts its server regardless of the \
          other sites"
     );
     let patch = r#"{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}"#;
-    Finding::warning(detail).with_fix(format!("kubectl patch statefulset {name} --patch '{patch}'"))
+    Finding::warning(detail).with_fix(kubectl!(
+        group.key.namespace,
+        "patch",
+        "statefulset",
+        name,
+        "--patch",
+        patch
+    ))
 }
 
 /// A pod becomes ready only after the controllers have reached it, which they do through this Service.
@@ -101,10 +108,7 @@ async fn check_service(server: &Server, group: &Group, site: &SiteSpec) -> Optio
     let service = match find_service(server, group, site).await {
         Ok(service) => service?,
         Err(error) => {
-            return Some(Finding::note(format!(
-                "not checked: the site's Service ({})",
-                root_cause(&error)
-            )));
+            return Some(Finding::skipped(format!("the site's Service ({})", root_cause(&error))));
         }
     };
     // Readiness does not affect a Service without a selector.
@@ -118,7 +122,14 @@ async fn check_service(server: &Server, group: &Group, site: &SiteSpec) -> Optio
          and it never becomes ready again"
     );
     let patch = r#"{"spec":{"publishNotReadyAddresses":true}}"#;
-    Some(Finding::error(detail).with_fix(format!("kubectl patch service {name} --patch '{patch}'")))
+    Some(Finding::error(detail).with_fix(kubectl!(
+        group.key.namespace,
+        "patch",
+        "service",
+        name,
+        "--patch",
+        patch
+    )))
 }
 
 fn check_acknowledgers(group: &Group) -> Option<Finding> {

@@ -12,7 +12,7 @@ use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, plugin};
 use tokio::time::{sleep, timeout};
 
 use self::script::Statement;
@@ -67,8 +67,9 @@ pub(crate) async fn run(server: &Server, options: &Sql) -> anyhow::Result<u8> {
     };
     let Ok(code) = timeout(options.timeout, Box::pin(task.apply_with_retries())).await else {
         let problem = format!(
-            "the statements were not all applied within {:?}; see: kubectl bloodraven explain {}",
-            options.timeout, options.group
+            "the statements were not all applied within {:?}; see: {}",
+            options.timeout,
+            plugin!(group.key, "explain")
         );
         return Ok(report_error(exit::UNFINISHED, &problem));
     };

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use bloodraven_failover::{fitness, standby};
 use bloodraven_types::annotation::{CUTOVER, CUTOVER_DRY_RUN};
 use bloodraven_types::source::{Cutover as Progress, CutoverRequest, CutoverState};
-use bloodraven_types::{ConfigDuration, Group, SiteState};
+use bloodraven_types::{ConfigDuration, Group, SiteState, plugin};
 
 use super::{handover, wait_for};
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
@@ -76,9 +76,9 @@ pub(super) async fn write_request(
             || group.annotation(annotation) != known.annotation(annotation)
         {
             bail!(
-                "another cutover has changed {} meanwhile; see kubectl bloodraven status {}",
+                "another cutover has changed {} meanwhile; see {}",
                 group.key,
-                group.key.name
+                plugin!(group.key, "status")
             );
         }
         if server.annotate(&group, annotation, value.as_deref()).await? == WriteOutcome::Done {
@@ -102,8 +102,8 @@ pub(super) async fn ask(server: &Server, group: &Group, request: &CutoverRequest
 
 fn describe_silence(group: &Group) -> String {
     format!(
-        "the topology manager does not answer; it must run release 0.4.0 or later. See kubectl bloodraven status {}",
-        group.key.name
+        "the topology manager does not answer; it must run release 0.4.0 or later. See {}",
+        plugin!(group.key, "status")
     )
 }
 
@@ -169,8 +169,9 @@ pub(super) async fn follow(
         CutoverState::Succeeded => await_primary(server, name, &cutover.message).await,
         CutoverState::Waiting => {
             println!(
-                "requested the cutover of {}; to withdraw it, run: kubectl bloodraven cutover {name} --cancel",
-                group.key
+                "requested the cutover of {}; to withdraw it, run: {}",
+                group.key,
+                plugin!(group.key, "cutover", "--cancel")
             );
             Ok(exit::SUCCESS)
         }
@@ -187,8 +188,10 @@ pub(super) async fn await_primary(server: &Server, name: &str, message: &str) ->
         (status.state == SiteState::Writable).then_some(())
     });
     if writable.await?.is_none() {
-        let problem =
-            format!("the group is no longer a standby, but has no primary yet; see kubectl bloodraven explain {name}");
+        let problem = format!(
+            "the group is no longer a standby, but has no primary yet; see {}",
+            plugin!(server.key(name), "explain")
+        );
         return Ok(report_error(exit::UNFINISHED, &problem));
     }
     println!("cutover succeeded: {message}");

@@ -14,10 +14,10 @@ use std::time::Instant;
 use anyhow::{Context as _, bail, ensure};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::standby::{self, series};
-use bloodraven_types::Group;
 use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};
+use bloodraven_types::{Group, plugin};
 use serde_json::json;
 
 use super::cutover::{self, MAX_ATTEMPTS, RESPONSE_TIMEOUT};
@@ -43,10 +43,9 @@ pub(super) async fn run(server: &Server, cluster: &Cluster, options: &Cutover, n
     let second = server.group(&options.group).await?;
     let first = first_server.group(name).await.map_err(|error| {
         anyhow::anyhow!(
-            "nothing was changed: cannot read the group {name} at {}: {error:#}. If it is lost, see what is known with kubectl \
-             bloodraven cutover {} --dry-run",
+            "nothing was changed: cannot read the group {name} at {}: {error:#}. If it is lost, see what is known with {}",
             first_server.address(),
-            options.group
+            plugin!(second.key, "cutover", "--dry-run")
         )
     })?;
     let (old, new) = (

@@ -180,7 +180,7 @@ fn a_lost_archiver_and_logs_at_risk_are_not_healthy() {
     assert_eq!(reported(now()), "Healthy: iad accepts writes");
     let lost = reported(Timestamp::from_unix_seconds(0));
     assert!(
-        lost.starts_with("Not backed up: ") && lost.ends_with("backup orders --forget"),
+        lost.starts_with("Not backed up: ") && lost.ends_with("backup orders --forget --namespace default"),
         "{lost}"
     );
     let mut sites = ready().value()["status"]["sites"].take();

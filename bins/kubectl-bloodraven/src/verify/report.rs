@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use bloodraven_failover::fitness::{self, annotations, code};
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, plugin};
 
 use super::schema::Object;
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
@@ -153,7 +153,7 @@ impl<'a> Report<'a> {
                 "Copy any rows that only a replica has to the primary. Then replace that replica's data, one site at a time:"
             );
             for site in &self.differing {
-                println!("    kubectl bloodraven reclone {} {site} --cold", self.group.key.name);
+                println!("    {}", plugin!(self.group.key, "reclone", site, "--cold"));
             }
             EXIT_DIFFERENCES
         } else if self.is_incomplete || compared.is_empty() {

@@ -1,6 +1,7 @@
 //! Reads the product's messages as an administrator would: finds the commands in them, and checks whether they name a cause.
 
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
+use bloodraven_types::command_line::NAMESPACE_FLAG;
 
 const PREFIX: &str = "kubectl bloodraven ";
 /// Suggested commands that the soak test does not run: they change nothing, need a MySQL administrator's password, or
@@ -20,7 +21,7 @@ const FLAGS_WITHOUT_VALUE: [&str; 4] = ["--accept-loss", "--cold", "--wait", "--
 pub(super) struct Names<'a> {
     pub(super) group: &'a str,
     pub(super) sites: &'a [String],
-    /// Replaces the placeholder `<site>`.
+    /// Replaces the placeholder `SITE`.
     pub(super) preferred_site: &'a str,
 }
 
@@ -42,10 +43,14 @@ fn parse(text: &str, names: &Names<'_>) -> Option<Vec<String>> {
     for raw in text.split_whitespace() {
         let word = raw.trim_end_matches(['.', ',', ';', ':', ')', '`', '"', '\'']);
         let word = match word {
-            "<site>" | "SITE" => names.preferred_site,
-            "<group>" | "GROUP" => names.group,
+            "SITE" => names.preferred_site,
+            "GROUP" => names.group,
             word => word,
         };
+        // Every command ends with its namespace, which the test's plugin is given anyway.
+        if word == NAMESPACE_FLAG {
+            break;
+        }
         let is_flag = word.starts_with("--");
         let is_name = word == names.group || names.sites.iter().any(|site| site == word);
         if !(arguments.is_empty() || expects_value || is_flag || is_name) {
@@ -53,7 +58,7 @@ fn parse(text: &str, names: &Names<'_>) -> Option<Vec<String>> {
         }
         arguments.push(word.to_owned());
         expects_value = is_flag && !word.contains('=') && !FLAGS_WITHOUT_VALUE.contains(&word);
-        if !raw.ends_with(|last: char| last.is_alphanumeric() || last == '>' || last == '-') {
+        if !raw.ends_with(|last: char| last.is_alphanumeric() || last == '-') {
             break;
         }
     }
@@ -107,7 +112,7 @@ mod tests {
     #[test]
     fn placeholders_are_replaced() {
         assert_eq!(
-            commands_in("next: kubectl bloodraven choose orders <site>"),
+            commands_in("next: kubectl bloodraven choose orders SITE --namespace shop"),
             ["choose orders pdx"]
         );
     }

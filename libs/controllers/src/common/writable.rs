@@ -17,7 +17,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyCause;
-use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName};
+use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName, plugin};
 
 use crate::common::lease::{self, GrantError};
 use crate::common::probe;
@@ -274,8 +274,8 @@ async fn start_guard<E, R>(
     };
     if !guard.event_enabled {
         return Err(NotWritable::Guard(format!(
-            "the guard's event is not ENABLED on \"{site}\"; run kubectl bloodraven prepare {}",
-            group.key.name
+            "the guard's event is not ENABLED on \"{site}\"; run {}",
+            plugin!(group.key, "prepare")
         )));
     }
     if guard.scheduler_on {

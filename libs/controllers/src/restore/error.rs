@@ -3,7 +3,7 @@
 use bloodraven_failover::fitness;
 use bloodraven_failover::restore::record::Refusal;
 use bloodraven_ports::{DatabaseError, StoreError};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, plugin};
 
 pub(super) type Result<T, E = RestoreError> = std::result::Result<T, E>;
 
@@ -37,8 +37,8 @@ impl RestoreError {
         // The volumes usually have one size, so pausing would only empty the next site.
         let advice = if matches!(self, Self::VolumeTooSmall(_)) {
             format!(
-                "free or add space on the sites' volumes, or choose another point with `kubectl bloodraven restore {} --replace`",
-                group.key.name
+                "free or add space on the sites' volumes, or choose another point with `{}`",
+                plugin!(group.key, "restore", "--replace")
             )
         } else {
             fitness::annotations::pause_advice(group, site)

@@ -13,7 +13,7 @@ use bloodraven_ports::Clock as _;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Group, SiteState};
+use bloodraven_types::{Group, SiteState, plugin};
 
 use super::attempt::Attempt;
 use super::backup::Backup;
@@ -325,8 +325,8 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
             .filter(|site| fitness::is_paused(group, &site.name))
         {
             self.attempt.warn(format!(
-                "\"{name}\" is paused and was left out; resume it, then run: kubectl bloodraven reclone {} {name} --cold",
-                group.key.name
+                "\"{name}\" is paused and was left out; resume it, then run: {}",
+                plugin!(group.key, "reclone", name, "--cold")
             ));
         }
         if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {

@@ -6,7 +6,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::binary_logs::BinaryLogReport;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EventReason, Group, SiteName, SiteState};
+use bloodraven_types::{EventReason, Group, SiteName, SiteState, plugin};
 
 pub use crate::fitness::code::{
     BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED, TRANSACTIONS_PURGED as PURGED,
@@ -30,8 +30,8 @@ impl SiteReport {
     pub fn new(group: &Group, report: Option<&BinaryLogReport>) -> Self {
         match report {
             None => Self::unmanaged(&format!(
-                "its sidecar is of an earlier release; run: kubectl bloodraven rollout {}",
-                group.key.name
+                "its sidecar is of an earlier release; run: {}",
+                plugin!(group.key, "rollout")
             )),
             Some(BinaryLogReport {
                 failure: Some(failure), ..
@@ -76,8 +76,8 @@ fn check_purged(group: &Group, site: &SiteStatus, purged: &GtidSet) -> Option<Si
     let executed = recorded::executed(site)?;
     (!executed.contains(purged)).then(|| {
         let message = format!(
-            "the primary has purged binary logs that it needs; when it is back, run: kubectl bloodraven reclone {} {} --cold",
-            group.key.name, site.name
+            "the primary has purged binary logs that it needs; when it is back, run: {}",
+            plugin!(group.key, "reclone", site.name, "--cold")
         );
         SiteProblem::new(PURGED, &[], message)
     })

@@ -2,7 +2,7 @@
 
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 use bloodraven_types::group::{ClaimKind, MemberServer, SemiSyncInForce};
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteSpec, SiteState};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteSpec, SiteState, kubectl};
 
 use super::opening::pending_promotion;
 use super::{AckDuty, ack_duty, can_replicate, is_acknowledging, is_listed_acker};
@@ -28,8 +28,14 @@ pub fn floor(group: &Group) -> u32 {
 /// The command that lets a primary commit below the floor, as the end of a message.
 pub fn waiver_advice(group: &Group) -> String {
     format!(
-        "accept writes without a second copy until a replica is back: kubectl annotate mysqlfailovergroup {} {WAIVE_MIN_WAIT_COUNT}=true",
-        group.key.name
+        "accept writes without a second copy until a replica is back: {}",
+        kubectl!(
+            group.key.namespace,
+            "annotate",
+            "mysqlfailovergroup",
+            group.key.name,
+            format!("{WAIVE_MIN_WAIT_COUNT}=true")
+        )
     )
 }
 

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use bloodraven_types::enums::RecoveryState;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, kubectl, plugin};
 
 use super::assessment::{Assessment, Survey, obstacle_to_promotion};
 use super::plan::Plan;
@@ -36,8 +36,11 @@ fn suggest_command(survey: &Survey<'_>) -> Option<String> {
         better.filter_map(|site| Some((site.in_history.count(), make_promotable(survey.group, &site.site.site)?)));
     Some(better.max_by_key(|(count, _)| *count).map_or_else(
         || {
-            let (group, site) = (&survey.group.key.name, &best.target.site.site);
-            format!("to promote \"{site}\" anyway: kubectl bloodraven choose {group} {site} --accept-loss")
+            let site = &best.target.site.site;
+            format!(
+                "to promote \"{site}\" anyway: {}",
+                plugin!(survey.group.key, "choose", site, "--accept-loss")
+            )
         },
         |(_, command)| command,
     ))
@@ -68,7 +71,7 @@ pub(super) fn suggest_from_status(group: &Group, source: Option<&SiteName>) -> S
     let best = ranked.min().map(|(_, site)| site);
     best.and_then(|site| make_promotable(group, site)).unwrap_or_else(|| {
         let site = best.map_or("SITE", SiteName::as_str);
-        format!("run: kubectl bloodraven choose {} {site} --accept-loss", group.key.name)
+        format!("run: {}", plugin!(group.key, "choose", site, "--accept-loss"))
     })
 }
 
@@ -76,16 +79,24 @@ pub(super) fn suggest_from_status(group: &Group, source: Option<&SiteName>) -> S
 fn make_promotable(group: &Group, name: &SiteName) -> Option<String> {
     if fitness::is_paused(group, name) {
         return Some(format!(
-            "to keep the data of \"{name}\": kubectl bloodraven resume {} {name}",
-            group.key.name
+            "to keep the data of \"{name}\": {}",
+            plugin!(group.key, "resume", name)
         ));
     }
     let index = group.spec.sites.iter().position(|spec| spec.name == *name)?;
     (group.site(name)?.role != SiteRole::PrimaryCandidate).then(|| {
-        format!(
-            "to keep the data of \"{name}\", run its sidecar and make it a candidate: kubectl patch mysqlfailovergroup {} --type json \
-             --patch '[{{\"op\":\"add\",\"path\":\"/spec/sites/{index}/role\",\"value\":\"PrimaryCandidate\"}}]'",
-            group.key.name
-        )
+        let patch = format!(r#"[{{"op":"add","path":"/spec/sites/{index}/role","value":"PrimaryCandidate"}}]"#);
+        let key = &group.key;
+        let command = kubectl!(
+            key.namespace,
+            "patch",
+            "mysqlfailovergroup",
+            key.name,
+            "--type",
+            "json",
+            "--patch",
+            patch
+        );
+        format!("to keep the data of \"{name}\", run its sidecar and make it a candidate: {command}")
     })
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA, PAUSED_SITES};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::text::escape_controls;
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp, plugin};
 
 use super::code;
 
@@ -22,10 +22,7 @@ pub fn is_paused(group: &Group, site: &SiteName) -> bool {
 
 /// The command that lets failovers proceed without a site, as the end of a message.
 pub fn pause_advice(group: &Group, site: &SiteName) -> String {
-    format!(
-        "to continue without it: kubectl bloodraven pause {} {site}",
-        group.key.name
-    )
+    format!("to continue without it: {}", plugin!(group.key, "pause", site))
 }
 
 pub(super) fn pause_problem(group: &Group, site: &SiteName) -> Option<SiteProblem> {
@@ -37,8 +34,8 @@ pub(super) fn pause_problem(group: &Group, site: &SiteName) -> Option<SiteProble
                 "the site is retired; remove it from spec.sites".to_owned()
             } else {
                 format!(
-                    "the site is paused; to resume it: kubectl bloodraven resume {} {site}",
-                    group.key.name
+                    "the site is paused; to resume it: {}",
+                    plugin!(group.key, "resume", site)
                 )
             },
         )

@@ -8,7 +8,7 @@ use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp, plugin};
 
 use super::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
 use crate::lineage::tombstones;
@@ -341,14 +341,13 @@ impl Subject<'_> {
     }
 
     fn accept_command(self) -> String {
-        format!("kubectl bloodraven accept-data {} {}", self.group.key.name, self.site)
+        plugin!(self.group.key, "accept-data", self.site)
     }
 
     fn suggested_fix(self) -> String {
         format!(
-            "replace its data: kubectl bloodraven reclone {} {} --cold; or, after comparing it with the primary's: {}",
-            self.group.key.name,
-            self.site,
+            "replace its data: {}; or, after comparing it with the primary's: {}",
+            plugin!(self.group.key, "reclone", self.site, "--cold"),
             self.accept_command()
         )
     }

@@ -8,7 +8,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, plugin};
 
 use super::rules::channels::options_statement;
 use super::settings::{Settings, assess};
@@ -187,12 +187,7 @@ pub fn check_errant_transactions(
     let errant = errant.without(on_source.server_uuid.as_uuid());
     (!errant.is_empty() && on_source.channels.is_empty()).then(|| {
         let uuid = errant.uuids().next().unwrap_or_default();
-        let detail = format!(
-            "it has {} that \"{source}\" lacks; those that change no data are reconciled automatically, others need: \
-             kubectl bloodraven reclone {} {target} --gtid-prefix {uuid}",
-            counted(errant.count(), "errant transaction"),
-            group.key.name
-        );
+        let detail = format!("it has {} that \"{source}\" lacks; those that change no data are reconciled automatically, others need: {}", counted(errant.count(), "errant transaction"), plugin!(group.key, "reclone", target, "--gtid-prefix", uuid));
         Finding::blocks(Check::FollowersNeedReclone, detail).at(target)
     })
 }

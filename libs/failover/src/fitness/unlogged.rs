@@ -2,7 +2,7 @@
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, plugin};
 
 use super::{annotations, code};
 
@@ -10,10 +10,11 @@ use super::{annotations, code};
 pub(super) fn find_problem(group: &Group, site: &SiteName, settings: &ServerSettings) -> Option<SiteProblem> {
     let accepted = annotations::data_acceptance_times(group).get(site.as_str()).copied();
     let time = settings.last_unlogged_session.filter(|time| Some(*time) > accepted)?;
-    let name = &group.key.name;
     let message = format!(
-        "a session set sql_log_bin at {time}, so the other sites may lack its writes. When it has finished, compare them: kubectl \
-         bloodraven verify {name} --user USER; or, if it changed no rows: kubectl bloodraven accept-data {name} {site}"
+        "a session set sql_log_bin at {time}, so the other sites may lack its writes. When it has finished, compare them: {}; \
+         or, if it changed no rows: {}",
+        plugin!(group.key, "verify", "--user", "USER"),
+        plugin!(group.key, "accept-data", site)
     );
     Some(SiteProblem::new(code::UNLOGGED_WRITES, &[SiteJob::Source], message).first_seen(time))
 }

@@ -31,7 +31,7 @@ use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase,
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
+use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation, plugin};
 
 pub use self::donors::may_donate;
 use self::error::ConsentError;
@@ -143,8 +143,8 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
     }
     if fitness::is_paused(group, site) {
         return RequestDecision::Refuse(format!(
-            "site \"{site}\" is paused; first run: kubectl bloodraven resume {} {site}",
-            group.key.name
+            "site \"{site}\" is paused; first run: {}",
+            plugin!(group.key, "resume", site)
         ));
     }
     if let Err(problem) = check_confirmation(group, request) {

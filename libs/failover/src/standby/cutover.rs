@@ -10,7 +10,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::source::{Cutover, CutoverRequest, CutoverState, SourceState};
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp, plugin};
 
 use super::head;
 use super::source::{Finding, SourceView};
@@ -112,7 +112,6 @@ pub fn judge(
     head: &ServerView,
     source: Result<&SourceView, &Finding>,
 ) -> Verdict {
-    let name = &group.key.name;
     if has_discarded_data(&head.executed) {
         return Verdict::Refuse(Finding::needs_seed(group).message);
     }
@@ -156,7 +155,8 @@ pub fn judge(
         None
     } else if source.is_in_group {
         Some(format!(
-            "the source is a group, and only kubectl bloodraven cutover {name} --from GROUP proves that its writes have stopped for good"
+            "the source is a group, and only {} proves that its writes have stopped for good",
+            plugin!(group.key, "cutover", "--from", "GROUP")
         ))
     } else {
         source
@@ -244,8 +244,8 @@ fn force(
     };
     if !request.accept_loss {
         let message = format!(
-            "{doubt}; {known}. To go ahead, make sure that the source accepts no writes, and run kubectl bloodraven cutover {} --accept-loss",
-            group.key.name
+            "{doubt}; {known}. To go ahead, make sure that the source accepts no writes, and run {}",
+            plugin!(group.key, "cutover", "--accept-loss")
         );
         // A fence disconnects the source's clients for a moment.
         let may_pass = source.is_none() && request.source_gtid_set.is_some();
@@ -272,8 +272,8 @@ fn force(
 pub fn find_refusal(group: &Group, site: &SiteName) -> Option<String> {
     if super::is_standby(group) {
         return Some(format!(
-            "the group is a standby; only kubectl bloodraven cutover {} makes it writable",
-            group.key.name
+            "the group is a standby; only {} makes it writable",
+            plugin!(group.key, "cutover")
         ));
     }
     let problems = fitness::recorded_problems(group, site);

@@ -3,10 +3,10 @@
 use std::ops::Deref;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::Group;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::source::{SourceObservation, SourceState};
 use bloodraven_types::text::counted;
+use bloodraven_types::{Group, plugin};
 
 use crate::fitness;
 use crate::lineage::tombstones;
@@ -83,8 +83,8 @@ impl Finding {
     /// The finding for a group without data.
     pub fn needs_seed(group: &Group) -> Self {
         let message = format!(
-            "the group does not have the source's data; run kubectl bloodraven seed {}",
-            group.key.name
+            "the group does not have the source's data; run {}",
+            plugin!(group.key, "seed")
         );
         Self::new(SourceState::NeedsSeed, message)
     }
@@ -144,7 +144,7 @@ pub fn series(version: &str) -> Option<(u32, u32)> {
 
 /// Why the head must not, or cannot, replicate from the source. `errant` is the harmful part of [`SourceView::errant`].
 pub fn compare(group: &Group, head: &ServerView, source: &SourceView, errant: &GtidSet) -> Option<Finding> {
-    let (name, held) = (&group.key.name, head.transactions());
+    let held = head.transactions();
     let version = super::head(group).and_then(|head| fitness::status_of(group, head)?.version.as_deref());
     if let Some(obstacle) = source.find_obstacle(group, version) {
         return Some(obstacle);
@@ -162,9 +162,11 @@ pub fn compare(group: &Group, head: &ServerView, source: &SourceView, errant: &G
             return Some(Finding::new(SourceState::SourceBehind, message));
         }
         let message = format!(
-            "the group has {} that the source lacks or has discarded: {errant}. To discard them, run kubectl bloodraven seed {name} \
-             --discard. To keep them and leave the source, run kubectl bloodraven cutover {name} --accept-loss",
-            counted(errant.count(), "transaction")
+            "the group has {} that the source lacks or has discarded: {errant}. To discard them, run {}. To keep them and leave \
+             the source, run {}",
+            counted(errant.count(), "transaction"),
+            plugin!(group.key, "seed", "--discard"),
+            plugin!(group.key, "cutover", "--accept-loss")
         );
         return Some(Finding::new(SourceState::Diverged, message));
     }
@@ -175,7 +177,8 @@ pub fn compare(group: &Group, head: &ServerView, source: &SourceView, errant: &G
         return Some(Finding::needs_seed(group));
     }
     let message = format!(
-        "the source has purged binary logs that the group needs; keep them longer, and run kubectl bloodraven seed {name} --discard"
+        "the source has purged binary logs that the group needs; keep them longer, and run {}",
+        plugin!(group.key, "seed", "--discard")
     );
     Some(Finding::new(SourceState::TransactionsPurged, message))
 }

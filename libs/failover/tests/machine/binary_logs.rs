@@ -171,10 +171,14 @@ fn reports_become_problems_and_events() {
         (EventReason::BinaryLogsAtRisk, "site \"iad\": it fills".to_owned())
     );
     assert!(
-        events.len() == 2 && events[1].1.ends_with("reclone orders pdx --cold"),
+        events.len() == 2 && events[1].1.ends_with("reclone orders pdx --cold --namespace shop"),
         "{events:?}"
     );
-    assert!(sites[2].problems[0].message.ends_with("rollout orders"));
+    assert!(
+        sites[2].problems[0]
+            .message
+            .ends_with("rollout orders --namespace shop")
+    );
     assert!(sites.iter().all(|site| problems::event(Some(site), site).is_none()));
 
     group.status.sites.clone_from(&sites);

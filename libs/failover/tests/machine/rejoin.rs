@@ -209,7 +209,10 @@ fn an_automatic_reclone_needs_the_whole_proof() {
     for (index, doubt) in DOUBTS.into_iter().chain(more).enumerate() {
         let group = replaced(doubt);
         assert_eq!(next_request(&group, ""), None, "{index}");
-        let command = format!("kubectl bloodraven reclone orders iad --gtid-prefix {}", server(IAD));
+        let command = format!(
+            "kubectl bloodraven reclone orders iad --gtid-prefix {} --namespace shop",
+            server(IAD)
+        );
         let is_explained = explain_inaction(&group, &site(IAD)).is_some_and(|text| text.ends_with(&command));
         assert_eq!(is_explained, group.spec.replication.rejoin.is_some(), "{index}");
     }

@@ -261,7 +261,10 @@ fn a_lost_archiver_shows_in_a_condition() {
     assert_eq!(condition(&group, "Archiving").status, "True");
     group.status = updated_summary(&group, at(121)).unwrap();
     let lost = condition(&group, "Archiving");
-    assert!(lost.status == "False" && lost.message.ends_with("--forget"), "{lost:?}");
+    assert!(
+        lost.status == "False" && lost.message.ends_with("--forget --namespace shop"),
+        "{lost:?}"
+    );
     assert_eq!(condition(&group, "Ready").status, "True");
     assert_eq!(updated_summary(&group, at(3600)), None);
     group.status.backup = None;

@@ -88,13 +88,13 @@ fn each_problem_is_found() {
             |stored, _| stored["status"]["sites"][0]["sidecarCertificateEnd"] = json!("2026-04-24T14:40:00Z"),
             Severity::Warning,
             "expires in 4 days",
-            "kubectl bloodraven prepare orders, if prepare issued",
+            "kubectl bloodraven prepare orders --namespace default, if prepare issued",
         ),
         (
             |stored, _| stored["status"]["sites"][0]["sidecarCertificateEnd"] = json!("2026-04-20T14:39:00Z"),
             Severity::Error,
             "expired at",
-            "kubectl bloodraven prepare orders, if prepare issued",
+            "kubectl bloodraven prepare orders --namespace default, if prepare issued",
         ),
         (
             |_, seen| seen.pods.as_mut().unwrap().retain(|site, _| site.as_str() == "iad"),
@@ -184,7 +184,7 @@ fn commands_name_the_controllers_own_namespace() {
             .collect::<Vec<_>>()
     };
     for (controllers, shown) in [
-        (Some("shop"), "--namespace shop get"),
+        (Some("shop"), "--namespace shop"),
         (None, "with the namespace of the controllers"),
     ] {
         let commands = findings(controllers);

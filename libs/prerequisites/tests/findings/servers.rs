@@ -231,6 +231,17 @@ fn each_finding_names_its_command() {
     assert!(output.contains("the intended primary replicates from"), "{output}");
 }
 
+/// `prepare` does not start a scheduler that would run the application's dormant events, and names them.
+#[test]
+fn dormant_events_are_not_started() {
+    let mut world = World::with_default_servers();
+    world.prepare();
+    set(world.server_mut("iad"), "event_scheduler", "OFF");
+    world.server_mut("iad").enabled_events = Some("shop.purge".to_owned());
+    assert!(details(&world.needs()).contains("shop.purge"));
+    assert!(!world.prepare().contains("event_scheduler"));
+}
+
 fn set(server: &mut Server, name: &str, value: &str) {
     server.settings.variables.insert(name.to_owned(), value.to_owned());
 }

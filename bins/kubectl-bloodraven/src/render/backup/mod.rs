@@ -8,7 +8,7 @@ use bloodraven_types::backup::{
     NotableTransaction, Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest,
 };
 use bloodraven_types::text::{counted, escape_controls};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, Timestamp, plugin};
 
 use super::columns::{fields, table};
 use super::formatting::{age, ago, or_placeholder};
@@ -98,14 +98,15 @@ pub(crate) fn describe_replacement(group: &Group) -> Option<String> {
 
 /// Explains a group whose claim a restore holds.
 pub(super) fn explain_replacement(group: &Group, now: Timestamp) -> Option<Report> {
-    let (detail, name) = (describe_replacement(group)?, &group.key.name);
+    let detail = describe_replacement(group)?;
     let next = describe_stale_archiver(group, now).unwrap_or_else(|| {
         if running_operation(group, OperationKind::Restore).is_some() {
             format!(
-                "wait; if it cannot complete, choose another point with: kubectl bloodraven restore {name} --replace"
+                "wait; if it cannot complete, choose another point with: {}",
+                plugin!(group.key, "restore", "--replace")
             )
         } else {
-            format!("request it again with: kubectl bloodraven restore {name}")
+            format!("request it again with: {}", plugin!(group.key, "restore"))
         }
     });
     let why =

@@ -19,7 +19,7 @@ use bloodraven_types::enums::{
 use bloodraven_types::group::{FAILOVER_READY_CONDITION, HELD_CONDITION, READY_CONDITION, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp, plugin};
 
 use super::emergency::{cause, loss_rows};
 use super::formatting::{ago, duration_between};
@@ -159,8 +159,8 @@ fn describe_standby(group: &Group) -> Option<Report> {
     let cutover = cutover.map(|cutover| format!("latest cutover: {}: {}", cutover.state, cutover.message));
     let next = if following.holds {
         format!(
-            "to see what a cutover would do, run: kubectl bloodraven cutover {} --dry-run",
-            group.key.name
+            "to see what a cutover would do, run: {}",
+            plugin!(group.key, "cutover", "--dry-run")
         )
     } else {
         "follow the advice above, or that of k8s/docs/reference/standby.md#states".to_owned()
@@ -259,9 +259,10 @@ fn cancel_hint(group: &Group, run: &PlannedFailover) -> String {
     if !matches!(run.phase, Phase::Admitting | Phase::Deferred) || RunResult::of(group).is_some() {
         return String::new();
     }
-    let (target, name) = (&run.target_site, &group.key.name);
+    let target = &run.target_site;
     format!(
-        "\n{target} will be promoted when the wait is over. To cancel the request: kubectl bloodraven cancel {name}\n"
+        "\n{target} will be promoted when the wait is over. To cancel the request: {}\n",
+        plugin!(group.key, "cancel")
     )
 }
 
@@ -271,21 +272,20 @@ fn describe_hold(group: &Group) -> Report {
         return Report::default();
     };
     let off = "all automation is suspended until an administrator has checked the sites";
-    let name = &group.key.name;
     let text = match (&group.status.planned_failover_hold, standing.run_id) {
         (Some(hold), _) => {
             let next = format!(
-                "check {}; leave exactly one site writable, then run: kubectl bloodraven ack-planned-failover-hold \
-                 {name}",
+                "check {}; leave exactly one site writable, then run: {}",
                 super::formatting::list(&hold.ambiguous_sites),
+                plugin!(group.key, "ack-planned-failover-hold")
             );
             let state = format!("held by run {} since {} ({})", hold.run_id, hold.hold_time, hold.reason);
             Report::block(&state, off, Some(explain_reason(hold.reason).why), &next)
         }
         (None, Some(run_id)) => {
             let next = format!(
-                "check every site; leave exactly one writable, then run: kubectl bloodraven ack-planned-failover-hold \
-                 {name}"
+                "check every site; leave exactly one writable, then run: {}",
+                plugin!(group.key, "ack-planned-failover-hold")
             );
             Report::block(&format!("held by run {run_id}"), off, None, &next)
         }
@@ -440,7 +440,7 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
     let Explanation { why, next } = explain_emergency_wait(reason);
     // Only an administrator can decide between incomparable candidates.
     let choice = if reason == EmergencyWaitReason::IncomparableCandidates {
-        format!(": kubectl bloodraven choose {} <site>", group.key.name)
+        format!(": {}", plugin!(group.key, "choose", "SITE"))
     } else {
         String::new()
     };

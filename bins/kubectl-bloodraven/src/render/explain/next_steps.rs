@@ -6,7 +6,7 @@ use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::pods::{INSTANCE_LABEL, SITE_LABEL};
-use bloodraven_types::{Group, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteSpec, SiteState, Timestamp, kubectl, plugin};
 use clap::ValueEnum as _;
 
 use crate::args::Kind;
@@ -81,7 +81,6 @@ pub(super) fn without_candidate(group: &Group) -> Option<String> {
 
 /// The command that removes or examines the obstacle to a future failover.
 pub(super) fn for_obstacle(group: &Group, why: &str) -> String {
-    let name = &group.key.name;
     let claim = group.status.claim.as_ref();
     if why == EmergencyWaitReason::ClaimHeld.as_str() {
         let owner = claim.and_then(|claim| claim.holder.as_deref()).unwrap_or("OWNER");
@@ -91,11 +90,15 @@ pub(super) fn for_obstacle(group: &Group, why: &str) -> String {
             .find(is_held)
             .map_or_else(|| "KIND".to_owned(), |kind| kind.as_argument());
         return format!(
-            "wait for the claim's owner; if it is gone, run: kubectl bloodraven release {name} --kind {kind} --owner {owner}"
+            "wait for the claim's owner; if it is gone, run: {}",
+            plugin!(group.key, "release", "--kind", kind, "--owner", owner)
         );
     }
     if why == EmergencyWaitReason::AutomationHeld.as_str() {
-        return format!("check the sites, then run: kubectl bloodraven ack-planned-failover-hold {name}");
+        return format!(
+            "check the sites, then run: {}",
+            plugin!(group.key, "ack-planned-failover-hold")
+        );
     }
     let is_about_sites = ![
         reason::CONTROLLER_ABSENT,
@@ -136,8 +139,9 @@ pub(super) fn for_obstacle(group: &Group, why: &str) -> String {
         .find(|site| !group.spec.retired_sites.contains(&site.name))
     {
         Some(site) => format!(
-            "when the work on {0} is done, run: kubectl bloodraven resume {name} {0}",
-            site.name
+            "when the work on {} is done, run: {}",
+            site.name,
+            plugin!(group.key, "resume", site.name)
         ),
         None => format!("check the sites and the controllers: {}", doctor(group)),
     }
@@ -154,14 +158,11 @@ fn describe_pods(group: &Group, site: &SiteSpec) -> String {
     } else {
         labels.join(",")
     };
-    format!(
-        "kubectl describe pods --namespace {} --selector {selector}",
-        group.key.namespace
-    )
+    kubectl!(group.key.namespace, "describe", "pods", "--selector", selector)
 }
 
 fn doctor(group: &Group) -> String {
-    format!("kubectl bloodraven doctor {}", group.key.name)
+    plugin!(group.key, "doctor")
 }
 
 fn bring_back_candidates(group: &Group) -> String {

@@ -170,7 +170,7 @@ fn what_stands_beside_the_run_is_explained() {
     diverged["waitReason"] = json!("IncomparableCandidates");
     let diverged = Fixture::idle().status("emergency", diverged);
     let output = explain(&diverged.snapshot().group, None, now());
-    assert!(output.contains("kubectl bloodraven choose orders <site>"), "{output}");
+    assert!(output.contains("kubectl bloodraven choose orders SITE"), "{output}");
     for (name, fixture) in [
         (
             "explain_held_by_condition",
@@ -291,7 +291,7 @@ fn an_obstacle_has_a_command() {
     for (reason, command) in [
         (
             "AckersSilent",
-            "kubectl describe pods --namespace default --selector app.kubernetes.io/instance=orders,shipstream.io/site=ord",
+            "kubectl describe pods --selector app.kubernetes.io/instance=orders,shipstream.io/site=ord --namespace default",
         ),
         ("ClaimHeld", "kubectl bloodraven release orders"),
         ("AccountUnusable", "kubectl bloodraven doctor orders"),

@@ -25,7 +25,7 @@ use bloodraven_prerequisites::{Severity, guard_statements};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::source::SourceState;
-use bloodraven_types::{Group, SiteName, SiteSpec};
+use bloodraven_types::{Group, SiteName, SiteSpec, plugin};
 
 use super::accounts::Accounts;
 use super::checks::{self, SiteVariables, Source};
@@ -87,7 +87,8 @@ pub(crate) async fn run(server: &Server, options: &Seed) -> anyhow::Result<u8> {
     .await?;
     let Some(group) = group else {
         return refuse(format!(
-            "the group has no head yet; see kubectl bloodraven status {name}"
+            "the group has no head yet; see {}",
+            plugin!(server.key(name), "status")
         ));
     };
     check_addresses(&group, &options.access)?;
@@ -114,8 +115,9 @@ pub(crate) async fn run(server: &Server, options: &Seed) -> anyhow::Result<u8> {
     for site in seeding.other_sites() {
         if let Err(error) = seeding.reclone(&site.name).await {
             let problem = format!(
-                "the head has the data, but \"{}\" does not: {error:#}; see kubectl bloodraven status {name}",
-                site.name
+                "the head has the data, but \"{}\" does not: {error:#}; see {}",
+                site.name,
+                plugin!(group.key, "status")
             );
             return Ok(report_error(exit::OPERATION_FAILED, &problem));
         }

@@ -18,7 +18,7 @@ use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{Group, RunId, SiteName};
+use bloodraven_types::{Group, RunId, SiteName, plugin};
 
 use crate::common::step_context::StepContext;
 use crate::common::{inspection, lease, proxies};
@@ -132,8 +132,8 @@ pub fn purged_gap_message(group: &Group, sites: SitePair<'_>, purged: u64) -> St
     let SitePair { source, target } = sites;
     format!(
         "\"{target}\" lacks {purged} that \"{source}\" has purged from its binary logs (gtid_purged), and can never get them by \
-         replication; replace its data: kubectl bloodraven reclone {} {target} --cold",
-        group.key.name,
+         replication; replace its data: {}",
+        plugin!(group.key, "reclone", target, "--cold"),
         purged = counted(purged, "transaction")
     )
 }

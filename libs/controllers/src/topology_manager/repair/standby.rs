@@ -14,7 +14,7 @@ use bloodraven_failover::{fitness, restore};
 use bloodraven_ports::{Clock, GroupStore, Ports, Sidecars, SourceRead, StoreError};
 use bloodraven_types::annotation::{CUTOVER, STANDBY};
 use bloodraven_types::source::{SourceState, WritesStopped};
-use bloodraven_types::{EventReason, Group, ResourceVersion, SiteName, SiteRole, SiteSpec, SiteState};
+use bloodraven_types::{EventReason, Group, ResourceVersion, SiteName, SiteRole, SiteSpec, SiteState, plugin};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -155,8 +155,8 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let report = |state, message: String| Ok(Some(Finding::new(state, message).into()));
         if standby::is_being_seeded(group) {
             let message = format!(
-                "the head is being seeded; if that was interrupted, run kubectl bloodraven seed {} again",
-                group.key.name
+                "the head is being seeded; if that was interrupted, run again: {}",
+                plugin!(group.key, "seed")
             );
             return report(SourceState::NeedsSeed, message);
         }

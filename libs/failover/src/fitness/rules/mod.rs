@@ -12,7 +12,7 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::{Group, SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName, SiteRole, plugin};
 
 pub use server::has_writing_init_connect;
 
@@ -166,7 +166,7 @@ impl Server<'_> {
     }
 
     fn prepare_command(&self) -> String {
-        format!("run kubectl bloodraven prepare {}", self.group.key.name)
+        format!("run {}", plugin!(self.group.key, "prepare"))
     }
 
     /// A `ReadOnly` site has no job in a failover, so it may be configured freely: its problems only keep others from

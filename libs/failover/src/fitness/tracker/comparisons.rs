@@ -6,7 +6,7 @@ use bloodraven_types::fitness::SiteJob::{Acknowledger, Donor, Replica, Target};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::observation::Channel;
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, Timestamp, plugin};
 
 use super::{Sample, Site, Tracker, was_recloned};
 use crate::fitness::memory::Subject;
@@ -33,8 +33,8 @@ impl Site {
             }
             Some(_) if executed.is_empty() => return None,
             Some(time) => format!(
-                "it lacks the data that was restored at {time}; replace its data: kubectl bloodraven reclone {} {name} --cold",
-                group.key.name
+                "it lacks the data that was restored at {time}; replace its data: {}",
+                plugin!(group.key, "reclone", name, "--cold")
             ),
         };
         let problem = SiteProblem::new(code::NOT_RESTORED, &[Target, Replica, Acknowledger, Donor], message);

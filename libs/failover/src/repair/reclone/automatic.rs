@@ -9,7 +9,7 @@ use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp, plugin};
 
 use super::donors::full_copy;
 use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluate_request, gtid_prefix};
@@ -78,13 +78,12 @@ pub fn explain_inaction(group: &Group, site: &SiteName) -> Option<String> {
             format!("the last attempt failed, and the next begins at {time}: {message}")
         }
     };
-    let consent = match &request.consent {
-        RecloneConsent::GtidPrefix(prefix) => format!("--gtid-prefix {prefix}"),
-        RecloneConsent::Group(_) => "--cold".to_owned(),
+    let command = match &request.consent {
+        RecloneConsent::GtidPrefix(prefix) => plugin!(group.key, "reclone", site, "--gtid-prefix", prefix),
+        RecloneConsent::Group(_) => plugin!(group.key, "reclone", site, "--cold"),
     };
     Some(format!(
-        "not recloned automatically, because {why}; to discard its data, run: kubectl bloodraven reclone {} {site} {consent}",
-        group.key.name
+        "not recloned automatically, because {why}; to discard its data, run: {command}"
     ))
 }
 

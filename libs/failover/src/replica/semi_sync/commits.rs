@@ -6,7 +6,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::{Group, SiteName, Timestamp, plugin};
 
 use super::lower::{self, Lowering};
 use super::rules::{can_do_without, is_unreachable, list, members, missing_plugin_message, receives_from, waits_for};
@@ -222,8 +222,8 @@ fn enforce(
         ))
     } else if durability::has_outdated_sidecar(group, desired.name()) {
         Some(format!(
-            "its sidecar has never responded, or is too old for a group without spec.durability; to upgrade it, run: kubectl bloodraven rollout {}",
-            group.key.name
+            "its sidecar has never responded, or is too old for a group without spec.durability; to upgrade it, run: {}",
+            plugin!(group.key, "rollout")
         ))
     } else if source.enabled && source.lossless && !source.active {
         Some("the server has fallen back to asynchronous replication: writes are not protected until a replica has caught up".to_owned())

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::Timestamp;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::relay_log::RelayLogFiles;
 use bloodraven_types::source::{ComparedSource, SourceSpec, SourceState};
+use bloodraven_types::{Timestamp, plugin};
 
 use super::admission::{Admission, admit};
 use crate::repair::evidence::is_relay_log_unreadable;
@@ -218,10 +218,7 @@ fn compare<'a>(
 }
 
 fn accept_loss(desired: &Desired<'_>) -> String {
-    format!(
-        "run kubectl bloodraven cutover {} --accept-loss",
-        desired.group.key.name
-    )
+    format!("run {}", plugin!(desired.group.key, "cutover", "--accept-loss"))
 }
 
 /// Keeps the head from receiving more, and lets it apply what it has from the compared server. A receiver that still hears a

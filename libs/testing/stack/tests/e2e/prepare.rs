@@ -236,7 +236,7 @@ async fn wait_for_clean_doctor(stack: &Stack, doctor: &[&str]) -> TestResult {
     eventually("a group on which doctor finds nothing", SETTLE_TIMEOUT, async || {
         let (code, output) = plugin(stack, doctor).await?;
         let lacks_libraries = output.matches("install-shutdown-library").count() == 3;
-        if code == Some(1) && lacks_libraries && output.contains("warnings: 3\n") {
+        if code == Some(1) && lacks_libraries && output.contains("errors: 0, warnings: 3") {
             Ok(Some(()))
         } else {
             Err(output.into())
