@@ -74,6 +74,33 @@ fn writes_wait_once_enough_sites_acknowledge() {
     assert_eq!((in_force.server_uuid, in_force.wait_count), (uuid_of(SOURCE), 2));
 }
 
+/// A client that the status does not explain makes the primary alone only if it outlasts the previous session of a replica that
+/// has reconnected.
+#[test]
+fn only_a_lasting_unknown_client_makes_the_primary_alone() {
+    for is_lasting in [false, true] {
+        let world = WorldBuilder::new(6).with_semi_sync(1).without_floor().build();
+        world.state().edit(|group| {
+            group.spec.sites.retain(|site| site.name.as_str() != PEER);
+            group.status.sites.retain(|site| site.name != PEER);
+            let record = group.status.semi_sync.as_mut().unwrap();
+            record.ackers.retain(|site| site.as_str() != PEER);
+        });
+        let (group, ctx) = (world.group(), world.step_context());
+        let primary = group.site(&SiteName::new(SOURCE)).unwrap();
+        let leave = async {
+            world.time.sleep(std::time::Duration::from_secs(1)).await;
+            if !is_lasting {
+                world.state().change(PEER, |server| server.channels.clear());
+            }
+        };
+        let pass = reconcile_semi_sync(&ctx, &group, primary, primary);
+        let (problem, ()) = world.run(futures::future::join(pass, leave)).unwrap();
+        let is_alone = world.group().status.semi_sync.unwrap().in_force.is_none();
+        assert_eq!(is_alone, is_lasting, "{problem:?}");
+    }
+}
+
 /// When the spec no longer asks for semi-sync, the record is cleared before the servers are changed, so that no
 /// emergency failover relies on it.
 #[test]

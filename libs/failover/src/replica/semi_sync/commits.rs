@@ -21,6 +21,10 @@ use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
 
 /// How long a waiver lasts that was never needed. An administrator sets it shortly before maintenance.
 const UNUSED_WAIVER_LIFETIME: Duration = Duration::from_secs(600);
+/// How often, and at which interval, an unexplained client is counted again. When a replica reconnects, MySQL counts its previous
+/// session for up to another second, which must not make the primary alone.
+const RECOUNTS: u32 = 6;
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reconciles the primary's semi-sync settings, and the part of the status that no replica's pass can.
 #[derive(Clone, Debug, Default)]
@@ -33,12 +37,22 @@ pub(super) enum Stage {
     Lowering(Lowering),
     /// The count is not too high.
     List(SemiSyncSource),
-    /// With whether every site that is not excluded already counts as a possible client.
-    Count(SemiSyncSource, bool),
+    Count(SemiSyncSource, Surplus),
+    /// With the number of further counts.
+    Recount(u32),
     /// With the retired sites that are still to be checked.
     Exclude(Clients, Vec<SiteName>),
     Enforce(Clients),
     Verifying(Verification),
+}
+
+/// What to do if the primary has more semi-sync clients than the status explains.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Surplus {
+    /// Count up to this many more times, and then suspect every site that is not excluded.
+    Recount(u32),
+    /// Those sites are suspected already.
+    Report,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +70,11 @@ impl Plan for Commits {
             Stage::Start => start(desired, evidence),
             Stage::Lowering(stage) => lower::next(stage, desired, evidence, now),
             Stage::List(source) => list_primary(desired, evidence, *source),
-            Stage::Count(source, suspects_all) => count_clients(desired, evidence, *source, *suspects_all),
+            Stage::Count(source, surplus) => count_clients(desired, evidence, *source, *surplus),
+            Stage::Recount(left) => match evidence.semi_sync()?.source {
+                Some(source) => count_clients(desired, evidence, source, Surplus::Recount(*left)),
+                None => Actions::NONE.abandon(),
+            },
             Stage::Exclude(clients, sites) => match sites.split_first() {
                 Some((site, _)) if can_do_without(desired, evidence, site, false)? => {
                     Actions::of(RecordChange::Exclude(site.clone(), Generation::of(desired.group))).abandon()
@@ -97,7 +115,9 @@ fn list_primary(desired: &Desired<'_>, evidence: &Evidence, source: SemiSyncSour
     } else {
         Actions::NONE
     };
-    actions.then(Commits(Stage::Count(source, false)))
+    // A primary that is alone already has nothing to lose.
+    let recounts = durability::in_force(group).map_or(0, |_| RECOUNTS);
+    actions.then(Commits(Stage::Count(source, Surplus::Recount(recounts))))
 }
 
 /// Returns to asynchronous replication. Only settings that Bloodraven made are undone.
@@ -131,7 +151,7 @@ fn count_clients(
     desired: &Desired<'_>,
     evidence: &Evidence,
     source: SemiSyncSource,
-    suspects_all: bool,
+    surplus: Surplus,
 ) -> Decision<Commits> {
     let count = |group: &Group| durability::accounted_ackers(group, desired.name()).len() as u64;
     let mut known = count(desired.group);
@@ -142,8 +162,11 @@ fn count_clients(
         };
         known = count(group);
     }
-    if source.clients > known && !suspects_all {
-        return Actions::of(RecordChange::SuspectUnlisted).then(Commits(Stage::Count(source, true)));
+    if let (true, Surplus::Recount(left)) = (source.clients > known, surplus) {
+        return match left.checked_sub(1) {
+            Some(left) => Actions::of(Action::Wait(RECOUNT_INTERVAL)).then(Commits(Stage::Recount(left))),
+            None => Actions::of(RecordChange::SuspectUnlisted).then(Commits(Stage::Count(source, Surplus::Report))),
+        };
     }
     let retired = if source.clients < known {
         retired_sites(desired)
