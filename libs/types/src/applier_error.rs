@@ -5,8 +5,8 @@
 
 use crate::text::escape_controls;
 
-/// The errors whose messages are about relay logs, other workers or column types, and quote no data.
-const WITHOUT_DATA: [u64; 7] = [1594, 1677, 1872, 3030, 13_121, 13_124, 13_146];
+/// The errors whose messages are about relay logs or column types, and quote no data.
+const WITHOUT_DATA: [u64; 6] = [1594, 1677, 1872, 13_121, 13_124, 13_146];
 
 /// The error's number, followed by the transaction and the table if the message names them.
 pub fn describe(number: u64, message: &str) -> String {
