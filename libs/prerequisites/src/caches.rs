@@ -43,8 +43,7 @@ pub(crate) fn check_caches(group: &Group, objects: &Objects) -> Vec<Finding> {
                 ))
             }
             None => Finding::skipped(format!(
-                "whether Dragonfly runs with --{BREAK_ON_RESTART}=true (its flags are not visible in a \
-                 pod)"
+                "whether Dragonfly runs with --{BREAK_ON_RESTART}=true (its flags are not visible in a pod)"
             )),
         };
         found.push(finding.at_site(&name));

@@ -23,7 +23,7 @@ fn check_loss_limit(group: &Group) -> Option<Finding> {
         let detail = "spec.durability is Async without spec.replication.maxDataLossSeconds, so an emergency failover may lose \
                       any number of acknowledged writes";
         let (key, patch) = (&group.key, r#"{"spec":{"durability":null}}"#);
-let fix = format!(
+        let fix = format!(
             "to lose none, upgrade the sidecars, delete spec.durability from the group's Helm values or manifest, and run: {}; to \
              accept a loss, set its limit in spec.replication.maxDataLossSeconds (k8s/runbook.md#mysqlasyncwithoutlosslimit)",
             kubectl!(key.namespace, "patch", "mysqlfailovergroup", key.name, "--type", "merge", "--patch", patch)

@@ -1,7 +1,8 @@
 //! Checks that external-dns reads the group's `DNSEndpoint`, which it ignores unless it runs with `--source=crd`.
 
-use crate::finding::Finding;
 use bloodraven_types::kubectl;
+
+use crate::finding::Finding;
 
 /// An external-dns Deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,9 +32,9 @@ pub(crate) fn check_sources(deployments: &[ExternalDns]) -> Option<Finding> {
              DNSEndpoint and the DNS record does not follow the primary"
         ))
         .with_fix(format!(
-            "add crd to sources in the values of its Helm chart; or add --source=crd to its arguments ({}), and let it get, \
-                 list and watch dnsendpoints and update dnsendpoints/status",
-                kubectl!(namespace, "edit", "deployment", name)
-)),
+            "add crd to sources in the values of its Helm chart; or add --source=crd to its arguments ({}), and let \
+             it get, list and watch dnsendpoints and update dnsendpoints/status",
+            kubectl!(namespace, "edit", "deployment", name)
+        )),
     })
 }

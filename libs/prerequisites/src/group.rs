@@ -164,8 +164,12 @@ fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding
         Finding::error(detail).at_site(&site).with_fix(fix)
     };
     match status.state {
-        SiteState::Unreachable => found.push(without_answer(format!("unless the message names another cause, check that the server is running ({}) and accepts the controllers' account \
-             ({})", kubectl!(group.key.namespace, "get", "pods"), plugin!(group.key, "prepare")))),
+        SiteState::Unreachable => found.push(without_answer(format!(
+            "unless the message names another cause, check that the server is running ({}) and accepts the controllers' \
+             account ({})",
+            kubectl!(group.key.namespace, "get", "pods"),
+            plugin!(group.key, "prepare")
+        ))),
         SiteState::Saturated => found.push(without_answer(
             "find the clients with SHOW PROCESSLIST, or raise the limit with SET PERSIST max_connections = …"
                 .to_owned(),

@@ -35,8 +35,11 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
             kubectl!(view.survey.group.key.namespace, "logs", "POD", "--all-containers")
         );
         if accounts::refuses_remote_sidecar(view, site, server) {
-            fix.push_str(&format!(". A sidecar that connects by host name, rather than the socket or 127.0.0.1, needs an account for its pod's \
-                 address: {}", plugin!(view.survey.group.key, "prepare", "--from", "sidecar=ADDRESS")));
+            fix.push_str(&format!(
+                ". A sidecar that connects by host name, rather than the socket or 127.0.0.1, needs an account for \
+                 its pod's address: {}",
+                plugin!(view.survey.group.key, "prepare", "--from", "sidecar=ADDRESS")
+            ));
         }
         found.push(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)));
     }

@@ -82,7 +82,8 @@ fn plan_remedy(
                     "{}; enabling the scheduler would start the events {events}",
                     finding.detail
                 );
-                let fix = "disable those that must not run with ALTER EVENT … DISABLE; if the others may: SET PERSIST event_scheduler = ON";
+                let fix = "disable those that must not run with ALTER EVENT … DISABLE; if the others may: \
+                           SET PERSIST event_scheduler = ON";
                 return Some(Need::manual(finding.with_fix(fix)));
             }
             (Stage::Settings, persist("event_scheduler", "ON"))

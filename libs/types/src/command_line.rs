@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-/// The flag with which every command ends.
+/// The flag that follows the words of every command.
 pub const NAMESPACE_FLAG: &str = "--namespace";
 
 /// A `kubectl` command: the namespace, and then each word.

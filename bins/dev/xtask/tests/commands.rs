@@ -21,7 +21,8 @@ fn suggested_commands_are_built_in_one_place() {
         let source = std::fs::read_to_string(root.join(path)).unwrap();
         let words: Vec<&str> = source.split_whitespace().filter(|word| *word != "\\").collect();
         for window in words.windows(4) {
-            let is_formatted = matches!(window, [kubectl, "bloodraven", _, group] if kubectl.ends_with("kubectl") && group.starts_with('{'));
+            let is_formatted =
+                window[0].ends_with("kubectl") && window[1] == "bloodraven" && window[3].starts_with('{');
             assert!(
                 !is_formatted,
                 "{path}: use bloodraven_types::plugin! instead of: {}",

@@ -19,7 +19,10 @@ pub fn select(group: &Group, sites: &[SiteStatus]) -> DataProblems {
     let entries = sites.iter().filter_map(|site| {
         let mut problems: Vec<SiteProblem> = site.problems.iter().filter(is_kept).cloned().collect();
         problems.extend(standby::is_standby(group).then(|| {
-            let message = format!("it belonged to a standby, whose source may accept writes; give the group its spec.source again, or run {}", plugin!(group.key, "accept-data", site.name));
+            let message = format!(
+                "it belonged to a standby, whose source may accept writes; give the group its spec.source again, or run {}",
+                plugin!(group.key, "accept-data", site.name)
+            );
             SiteProblem::new(code::WAS_STANDBY, &[SiteJob::Target], message).first_seen(Timestamp::from_unix_seconds(0))
         }));
         let server = site.server_uuid.filter(|_| !problems.is_empty())?;

@@ -187,7 +187,11 @@ pub fn check_errant_transactions(
     let errant = errant.without(on_source.server_uuid.as_uuid());
     (!errant.is_empty() && on_source.channels.is_empty()).then(|| {
         let uuid = errant.uuids().next().unwrap_or_default();
-        let detail = format!("it has {} that \"{source}\" lacks; those that change no data are reconciled automatically, others need: {}", counted(errant.count(), "errant transaction"), plugin!(group.key, "reclone", target, "--gtid-prefix", uuid));
+        let detail = format!(
+            "it has {} that \"{source}\" lacks; those that change no data are reconciled automatically, others need: {}",
+            counted(errant.count(), "errant transaction"),
+            plugin!(group.key, "reclone", target, "--gtid-prefix", uuid)
+        );
         Finding::blocks(Check::FollowersNeedReclone, detail).at(target)
     })
 }
