@@ -180,8 +180,9 @@ impl State {
         match point {
             Point::Latest => {
                 let comparison = compare(&[primary.contents.clone(), self.contents.clone()]);
+                // The topology manager may have released the last commits with an empty transaction after the primary was read.
                 ensure!(
-                    self.executed == primary.executed,
+                    self.executed.contains(&primary.executed),
                     "it has {} instead of {}",
                     self.executed,
                     primary.executed
