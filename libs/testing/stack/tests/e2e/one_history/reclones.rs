@@ -250,6 +250,7 @@ async fn the_only_copy_of_a_table_is_not_overwritten() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_donates_while_commits_hang() -> TestResult {
     let options = options("hanging-donor")
+        .with_semi_sync()
         .with_manual_rejoin()
         .with_spec("semiSync", serde_json::json!({ "waitCount": 2 }));
     let stack = Box::pin(Stack::up(options)).await?;
