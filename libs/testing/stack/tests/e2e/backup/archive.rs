@@ -111,7 +111,7 @@ async fn write_unusual_transactions(stack: &Stack) -> TestResult {
 /// An archived commit that was never acknowledged is not replayed, although its GTID was used again while the archiver was down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discarded_tail_is_kept_but_not_replayed() -> TestResult {
-    let options = options("tail").with_network();
+    let options = options("tail").with_semi_sync().with_network();
     let stack = start(options.with_backup(Storage::Directory)).await?;
     insert(&stack, IAD, 3).await?;
     stack.wait_until_archived().await?;

@@ -41,7 +41,7 @@ async fn a_small_mistake_is_found_and_shown() -> TestResult {
     for text in [
         "CREATE TABLE app.price",
         "of 54 transactions",
-        "--table app.price --timeline 1 --before",
+        "--table app.price --namespace default --timeline 1 --before",
     ] {
         assert!(output.contains(text), "{text}");
     }
