@@ -55,13 +55,10 @@ pub(super) async fn promote_candidate<P: Ports>(
     given: &ReceivedCommand<PromoteCandidate>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
+    let may_be_writable = !given.first_hand || given.command.may_be_writable;
     let (Ok(goal), Ok(left_behind)) = (given.command.gtid_set.parse(), given.command.left_behind.parse()) else {
         let detail = "cannot parse the GTID sets in the emergency failover's record".to_owned();
-        return Ok(not_promoted(
-            EmergencyWaitReason::InvalidGTID,
-            detail,
-            !given.first_hand,
-        ));
+        return Ok(not_promoted(EmergencyWaitReason::InvalidGTID, detail, may_be_writable));
     };
     let mut promotion = Promotion {
         ctx,
@@ -71,7 +68,7 @@ pub(super) async fn promote_candidate<P: Ports>(
         left_behind,
         loss: LossWindow::default(),
         lease_refused_since: None,
-        may_be_writable: !given.first_hand,
+        may_be_writable,
     };
     loop {
         let began = ctx.clock.monotonic();
@@ -119,15 +116,15 @@ impl<P: Ports> Promotion<'_, P> {
         let mut target = session.observe().await?;
         self.loss.record_response();
         self.check_target_unchanged(&target)?;
-        if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
-            return Ok(self.failed(EmergencyWaitReason::TargetChanged, refusal.detail));
-        }
         if !target.is_writable() && self.has_committed(&target) {
             // Like an unreachable target, it must count as the lost primary. Another survey would take its writes for errant ones.
             let detail = "the target has accepted writes, and has been fenced or restarted since".to_owned();
             return Ok(not_promoted(EmergencyWaitReason::TargetUnreachable, detail, true));
         }
         self.may_be_writable = target.is_writable();
+        if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
+            return Ok(self.failed(EmergencyWaitReason::TargetChanged, refusal.detail));
+        }
         let stop_others = || receivers::stop_all(self.ctx, group, self.given, self.cancel);
         // An earlier attempt removes the channel first, but an administrator who made the target writable may have left it.
         // The former primary's last writes would then be applied over newer rows when it returns.

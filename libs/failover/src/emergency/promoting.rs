@@ -33,6 +33,8 @@ pub(super) fn promote_command(run: &EmergencyFailover) -> Option<Command> {
         gtid_set: run.gtid_set.clone()?,
         left_behind: run.left_behind.clone().unwrap_or_default(),
         lease_epoch: run.lease.as_ref()?.epoch,
+        // A promotion that has certainly opened nothing leaves this phase instead of waiting in it.
+        may_be_writable: run.wait_reason.is_some(),
     }))
 }
 

@@ -223,6 +223,16 @@ fn a_hold_blocks_the_failover_until_it_is_cleared() {
     assert_eq!(fixture.phase(), EmergencyPhase::Revoking);
 }
 
+/// A promotion that waits after it may have opened its target says so in its next command, which a promoter takes for a new one.
+#[test]
+fn a_repeated_promotion_remembers_that_its_target_may_be_writable() {
+    let mut fixture = EmergencyFixture::at_phase(EmergencyPhase::Promoting);
+    let may_be_writable = |fixture: &EmergencyFixture| matches!(fixture.command(), Command::PromoteCandidate(command) if command.may_be_writable);
+    assert!(!may_be_writable(&fixture));
+    fixture.deliver(not_promoted(EmergencyWaitReason::LeaseNotGranted, true));
+    assert!(may_be_writable(&fixture));
+}
+
 /// If the primary returns before anything was changed, the emergency failover ends as `NotNeeded`.
 #[test]
 fn a_primary_that_returns_before_any_change_ends_the_run() {

@@ -149,6 +149,7 @@ pub(crate) fn commands() -> Vec<Command> {
             from: None,
         }),
         Command::PromoteCandidate(PromoteCandidate {
+            may_be_writable: false,
             source: Some("iad".into()),
             target: "pdx".into(),
             target_server_uuid: target_uuid(),

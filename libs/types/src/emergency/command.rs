@@ -69,4 +69,7 @@ pub struct PromoteCandidate {
     pub left_behind: String,
     /// The lease epoch that the revocation wrote. Granting the lease to the target is conditional on it.
     pub lease_epoch: LeaseEpoch,
+    /// Whether an earlier command of this promotion may have made the target writable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_writable: bool,
 }
