@@ -101,6 +101,19 @@ fn only_a_lasting_unknown_client_makes_the_primary_alone() {
     }
 }
 
+/// A replica that still points to a replaced primary does not begin to acknowledge, since that server could then confirm commits.
+#[test]
+fn a_replica_of_another_source_does_not_acknowledge() {
+    let world = world_with_plugins(1);
+    world.state().change(PEER, |server| {
+        server.channels[0].source = address(TARGET);
+        server.channels[0].source_uuid = Some(uuid_of(TARGET));
+    });
+    let problem = run_pass(&world, PEER).unwrap().unwrap();
+    assert!(problem.contains("not connected to the primary"), "{problem}");
+    assert_eq!(world.journal().count_applied(PEER, Kind::SetSemiSyncReplica), 0);
+}
+
 /// When the spec no longer asks for semi-sync, the record is cleared before the servers are changed, so that no
 /// emergency failover relies on it.
 #[test]

@@ -49,7 +49,6 @@ enum Stage {
     Listed(SemiSyncReplica),
     Enable {
         was_enabled: bool,
-        has_channel: bool,
     },
     /// Under a tool's claim, with the channel as it was before the role lock.
     Reconnect(Box<Channel>),
@@ -110,10 +109,7 @@ impl Plan for Acknowledger {
             {
                 Actions::NONE.abandon()
             }
-            Stage::Enable {
-                was_enabled,
-                has_channel,
-            } => enable(evidence, *was_enabled, *has_channel),
+            Stage::Enable { was_enabled } => enable(desired, evidence, *was_enabled),
             Stage::Reconnect(channel) => reconnect(desired, evidence, channel),
         }
     }
@@ -250,11 +246,10 @@ fn check_listed(desired: &Desired<'_>, evidence: &Evidence, replica: SemiSyncRep
     }
     Actions::of(Locking::Plain).then(Acknowledger(Stage::Enable {
         was_enabled: replica.enabled,
-        has_channel: !server.channels.is_empty(),
     }))
 }
 
-fn enable(evidence: &Evidence, was_enabled: bool, has_channel: bool) -> Decision<Acknowledger> {
+fn enable(desired: &Desired<'_>, evidence: &Evidence, was_enabled: bool) -> Decision<Acknowledger> {
     // The promoter may have attached the replica meanwhile, and commits would wait for a restart.
     if evidence
         .semi_sync()?
@@ -263,9 +258,19 @@ fn enable(evidence: &Evidence, was_enabled: bool, has_channel: bool) -> Decision
     {
         return Actions::NONE.done(None);
     }
+    // A replaced primary stays writable until its lease expires, and only the missing acknowledgements keep it from confirming
+    // commits. So a replica that still points to it must be repointed first.
+    let channels = &evidence.server()?.channels;
+    let primary = fitness::status_of(desired.group, &desired.source.name).and_then(|status| status.server_uuid);
+    let leads_to_primary = |channel: &Channel| {
+        points_to(channel, desired.source) || primary.is_some_and(|primary| receives_from(channel, primary))
+    };
+    if !channels.iter().all(leads_to_primary) {
+        return Actions::NONE.done(Some(NOT_CONNECTED.to_owned()));
+    }
     // A former primary has no channel. The server's error would advise attaching it, although it may have diverged.
     Actions::of(Change::Acknowledge(true))
-        .and_all(RESTART_RECEIVER.into_iter().filter(|_| has_channel))
+        .and_all(RESTART_RECEIVER.into_iter().filter(|_| !channels.is_empty()))
         .and_if(!was_enabled, Notice::Acknowledging)
         .done(was_enabled.then(|| NOT_ASKED.to_owned()))
 }
