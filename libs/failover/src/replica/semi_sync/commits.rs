@@ -21,6 +21,8 @@ use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
 
 /// How long a waiver lasts that was never needed. An administrator sets it shortly before maintenance.
 const UNUSED_WAIVER_LIFETIME: Duration = Duration::from_secs(600);
+/// The time between two empty transactions that release waiting commits, in a group without a floor.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often, and at which interval, an unexplained client is counted again. When a replica reconnects, MySQL counts its previous
 /// session for up to another second, which must not make the primary alone.
 const RECOUNTS: u32 = 6;
@@ -194,10 +196,18 @@ fn retired_sites(desired: &Desired<'_>) -> Vec<SiteName> {
 /// lost with a connection. The commit then waits until a later one is acknowledged, so an empty one is committed.
 fn release(desired: &Desired<'_>, evidence: &Evidence, clients: Clients) -> Decision<Commits> {
     let (source, next) = (clients.source, Commits(Stage::Enforce(clients)));
-    if source.waiting > 0 && source.clients >= source.wait_for
+    // If acknowledgements do not arrive at all, each attempt leaves one more waiting session. Without a floor the count then
+    // falls, which ends them.
+    let has_floor = durability::floor(desired.group) > 0;
+    let max_backoff = if has_floor {
+        FAILING_MAX_BACKOFF
+    } else {
+        RELEASE_INTERVAL
+    };
+    if source.waiting > 0
+        && source.clients >= source.wait_for
         && let Some(gtid) = find_releasing_gtid(desired, evidence, source)?
-        // If acknowledgements do not arrive at all, each attempt leaves one more waiting session.
-        && evidence.may_restart(FAILING_MAX_BACKOFF)?
+        && evidence.may_restart(max_backoff)?
     {
         return match evidence.confirmed()? {
             Some(_) => Actions::of(Action::ReleaseCommits(gtid)).then(next),
