@@ -89,6 +89,8 @@ pub(crate) struct Term {
 pub(crate) struct RoleLockGrant {
     pub(crate) generation: Option<String>,
     pub(crate) is_in_failover: bool,
+    /// The server's count. A sidecar may raise it under the lock, and no record relies on that.
+    pub(crate) count: u64,
 }
 
 /// A stale planner's pass over one site.

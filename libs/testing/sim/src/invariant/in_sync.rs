@@ -153,13 +153,18 @@ impl WorldState {
             let grant = RoleLockGrant {
                 generation: generation(group).cloned(),
                 is_in_failover: is_in_failover(group),
+                count: waits_for,
             };
             self.history.role_locks.insert(key, grant);
         } else if count > Some(waits_for) {
             self.on_phase_entered(Trigger::CountRaised);
         } else if admits || count.is_some_and(|count| count < waits_for) {
             let grant = self.history.role_locks.get(&key);
-            if grant.is_none_or(|grant| !grant.is_in_failover && grant.generation.as_ref() == generation(group)) {
+            let is_unrecorded = |grant: &RoleLockGrant| {
+                let weakens = admits || count < Some(grant.count);
+                weakens && !grant.is_in_failover && grant.generation.as_ref() == generation(group)
+            };
+            if grant.is_none_or(is_unrecorded) {
                 let (statement, site) = (&call.statement, &call.site);
                 let detail = format!("{} sent {statement:?} to \"{site}\" without a new generation", call.by);
                 self.record_violation(Invariant::WeakenedAfterRecord, detail);
