@@ -487,7 +487,7 @@ pub(crate) struct Release {
     #[arg(long, value_enum)]
     pub(crate) kind: Kind,
     /// Owner of the claim.
-    #[arg(long, env = "USER", hide_env_values = true)]
+    #[arg(long, allow_hyphen_values = true, env = "USER", hide_env_values = true)]
     pub(crate) owner: String,
     /// Release even the claim of an unfinished `restore`, which may leave the sites with different data.
     #[arg(long)]

@@ -6,23 +6,25 @@
 //!
 //! The macros shadow those of the standard library throughout the crate, so that no command can forget either.
 
+use std::io::{self, Write as _};
 use std::sync::OnceLock;
 
 use bloodraven_types::command_line::{NAMESPACE_FLAG, quote};
 use bloodraven_types::text::escape_controls;
 
 use crate::args::Cluster;
+use crate::exit;
 
 /// What replaces the namespace's flag in a suggested command.
 static SELECTION: OnceLock<String> = OnceLock::new();
 
 macro_rules! print {
-    ($($argument:tt)*) => { std::print!("{}", $crate::terminal::prepare(&format!($($argument)*))) };
+    ($($argument:tt)*) => { $crate::terminal::write_out(&$crate::terminal::prepare(&format!($($argument)*))) };
 }
 
 macro_rules! println {
-    () => { std::println!() };
-    ($($argument:tt)*) => { std::println!("{}", $crate::terminal::prepare(&format!($($argument)*))) };
+    () => { print!("\n") };
+    ($($argument:tt)*) => { print!("{}\n", format_args!($($argument)*)) };
 }
 
 macro_rules! eprintln {
@@ -51,7 +53,18 @@ pub(crate) fn prepare(text: &str) -> String {
 
 /// Prints JSON or YAML, whose values must stay as they are stored.
 pub(crate) fn print_document(text: &str) {
-    std::print!("{}", escape_lines(text));
+    write_out(&escape_lines(text));
+}
+
+/// A reader such as `head` may close the pipe, which must neither crash nor interrupt the command.
+pub(crate) fn write_out(text: &str) {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            std::eprintln!("error: writing the output: {error}");
+            std::process::exit(exit::UNAVAILABLE.into());
+        }
+        Ok(()) | Err(_) => {}
+    }
 }
 
 fn complete_commands(text: &str, selection: &str) -> String {

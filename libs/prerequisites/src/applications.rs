@@ -11,7 +11,8 @@ pub fn check_application_accounts(survey: &Survey<'_>) -> Option<Finding> {
          disconnect their waiting commits: {accounts}"
     );
     Some(
-        Finding::note(detail)
-            .with_fix("for each one that an application uses: REVOKE CONNECTION_ADMIN, SUPER ON *.* FROM ACCOUNT"),
+        Finding::note(detail).with_fix(
+            "revoke both from each one that an application uses, or from its roles; see SHOW GRANTS FOR ACCOUNT",
+        ),
     )
 }

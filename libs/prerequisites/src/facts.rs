@@ -157,9 +157,9 @@ pub fn fact_queries(users: &[&str]) -> String {
          FROM information_schema.events WHERE status = 'ENABLED' AND event_schema <> 'bloodraven') AS events, \
          (SELECT GROUP_CONCAT(user, '@', host ORDER BY user, host SEPARATOR ', ') FROM mysql.user WHERE account_locked = 'N' \
          AND user NOT IN ('root', {names}) AND host NOT IN ('localhost', '127.0.0.1', '::1') AND (super_priv = 'Y' \
-         OR (user, host) IN (SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN' \
-         UNION SELECT to_user, to_host FROM mysql.role_edges JOIN mysql.global_grants ON (user, host) = (from_user, from_host) \
-         WHERE priv = 'CONNECTION_ADMIN'))) AS privileged"),
+         OR (user, host) IN (WITH RECURSIVE holders AS (SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN' \
+         UNION SELECT to_user, to_host FROM mysql.role_edges JOIN holders ON (user, host) = (from_user, from_host)) \
+         SELECT user, host FROM holders))) AS privileged"),
         "SELECT status AS status, event_definition AS body FROM information_schema.events WHERE event_schema = 'bloodraven' \
          AND event_name = 'lease_guard'"
             .to_owned(),
