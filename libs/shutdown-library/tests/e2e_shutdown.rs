@@ -222,6 +222,11 @@ async fn a_replica_receives_the_commits_in_progress() {
     let commits = stall_commits(&lab).await;
     signal(&lab, PRIMARY, Signal::SIGTERM);
     assert_eq!(count_confirmed(commits).await, 0);
+    let has_begun = async || {
+        let log = std::fs::read_to_string(&lab.site(PRIMARY)?.log)?;
+        Ok(log.contains("Shutting down mysqld").then_some(()))
+    };
+    eventually("the shutdown", TIMEOUT, has_begun).await.unwrap();
     lab.resume(&ProcessName::mysql(REPLICA)).await.unwrap();
     let log = wait_for_clean_exit(&lab, PRIMARY).await;
     assert!(log.contains("bloodraven: closed") && !log.contains("kept 0"), "{log}");
