@@ -169,10 +169,11 @@ impl Client {
     }
 }
 
-/// Helm's flags for `key=value` pairs. Only `true` is not a string.
+/// Helm's flags for `key=value` pairs. Only `true` and `false` are not strings.
 pub(super) fn value_flags(values: &[impl AsRef<str>]) -> Vec<String> {
     let flag = |value: &str| {
-        let kind = if value.ends_with("=true") { "set" } else { "set-string" };
+        let is_boolean = value.ends_with("=true") || value.ends_with("=false");
+        let kind = if is_boolean { "set" } else { "set-string" };
         format!("--{kind}={value}")
     };
     values.iter().map(|value| flag(value.as_ref())).collect()
