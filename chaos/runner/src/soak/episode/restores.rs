@@ -80,7 +80,7 @@ impl Episode<'_> {
         let bed = self.bed;
         let _paused = bed.workload.pause().await;
         let (end, site) = (bed.workload.ordered.now(), bed.site(Role::Primary)?);
-        let primary = with_timeout(State::read(bed, bed.connect(&site).await?, &site)).await?;
+        let mut primary = with_timeout(State::read(bed, bed.connect(&site).await?, &site)).await?;
         let steps = || self.plan.conditions.iter().chain(self.plan.rounds.iter().flatten());
         let interruption = steps().find(|step| may_interrupt_archive(step.action)).copied();
 
@@ -100,6 +100,9 @@ impl Episode<'_> {
                     .into());
             }
         }
+        // An empty transaction that released the last commits may still have waited for its acknowledgement at the first read.
+        let executed = bed.query::<String>(&site, "SELECT @@GLOBAL.gtid_executed").await?;
+        primary.executed = executed.concat().parse().context("reading the primary's GTID set")?;
         for point in points {
             let argument = point.argument();
             let what = format!("restore {}", argument.as_deref().unwrap_or("of the latest state"));
@@ -180,9 +183,8 @@ impl State {
         match point {
             Point::Latest => {
                 let comparison = compare(&[primary.contents.clone(), self.contents.clone()]);
-                // The topology manager may have released the last commits with an empty transaction after the primary was read.
                 ensure!(
-                    self.executed.contains(&primary.executed),
+                    self.executed == primary.executed,
                     "it has {} instead of {}",
                     self.executed,
                     primary.executed
