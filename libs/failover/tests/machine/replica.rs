@@ -340,3 +340,64 @@ fn a_mandate_ends_with_its_premise() {
         assert_eq!(allowed, [true, false, source == PDX], "{:?}", desired.mandate);
     }
 }
+
+/// Without a floor, a commit whose acknowledgement was lost is released within a second, however often that has happened.
+#[test]
+fn releases_do_not_back_off_without_a_floor() {
+    use bloodraven_failover::replica::{Commits, Evidence, Member, Plan as _, Read, Then};
+    use bloodraven_types::inspection::{CommitActivity, CommitWait, WaitingCommit};
+    use bloodraven_types::observation::{SemiSync, SemiSyncReplica, SemiSyncSource};
+
+    let source = SemiSyncSource {
+        enabled: true,
+        active: true,
+        lossless: true,
+        wait_for: 1,
+        clients: 2,
+        waiting: 1,
+    };
+    let semi_sync = SemiSync {
+        source: Some(source),
+        replica: Some(SemiSyncReplica {
+            enabled: true,
+            active: true,
+        }),
+        server: None,
+    };
+    let longest_backoff = |durability| {
+        let mut group = group(AckDuty::Acknowledge);
+        group.spec.durability = durability;
+        let primary = group.site(&site(IAD)).unwrap();
+        let desired = Desired {
+            group: &group,
+            site: primary,
+            source: primary,
+            mandate: Mandate::SemiSync,
+        };
+        let mut commits = CommitActivity::default();
+        (commits.gtid_executed, commits.in_progress) = (gtids(IAD, "1-10"), gtids(IAD, "11"));
+        commits.waiting = Some(WaitingCommit::new(1, CommitWait::Acknowledgement));
+        let member = |name| {
+            let mut server = crate::kit::servers::replica(name);
+            server.gtid_executed = gtids(IAD, "1-11");
+            Member {
+                site: site(name),
+                server: server.try_into().unwrap(),
+                semi_sync,
+            }
+        };
+        let mut evidence = Evidence::default();
+        (evidence.semi_sync, evidence.commits) = (Some(semi_sync), Some(commits));
+        (evidence.executed, evidence.members) = (Some((server(IAD), history())), Some(vec![member(PDX), member(FRA)]));
+        let mut plan = Commits::default();
+        loop {
+            match plan.next(&desired, &evidence, crate::kit::at(0)).map(|step| step.then) {
+                Ok(Then::Stage(next)) => plan = next,
+                Err(Read::MayRestart { max_backoff }) => return max_backoff.as_secs(),
+                other => panic!("no release is planned: {:?}", other.err()),
+            }
+        }
+    };
+    assert_eq!(longest_backoff(None), 1);
+    assert!(longest_backoff(Some(Durability::SemiSync)) > 1);
+}
