@@ -39,7 +39,8 @@ pub(crate) struct BackupSection {
     /// A file of age identities. The first one encrypts, and any of them decrypts.
     key_file: Option<PathBuf>,
     /// For how many days every point stays restorable. With 0, only the latest and the last verified backup are kept.
-    pub(crate) retention_days: u16,
+    /// Default: the value with which the archive was last written, or 7.
+    pub(crate) retention_days: Option<u16>,
     /// A directory with room for the largest transaction and, where operations run, for a copy of the data.
     pub(crate) work_dir: PathBuf,
     /// The share of that directory's file system that an operation leaves free, as on a node's disk.
@@ -74,7 +75,7 @@ impl Default for BackupSection {
             ca_file: None,
             workload_identity: false,
             key_file: None,
-            retention_days: 7,
+            retention_days: None,
             work_dir: "/var/lib/bloodraven-backup".into(),
             keep_free_percent: 0,
             keyring_dir: None,

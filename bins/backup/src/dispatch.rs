@@ -56,10 +56,12 @@ impl Dispatcher<'_> {
             sleep(INTERVAL / 20).await;
         }
         self.tasks.retain(|_, task| !task.is_finished());
+        let mut outcome = Ok(());
         for &kind in OperationKind::ALL {
             // A dry run needs no scratch server.
             if let Some(jobs) = self.jobs.as_mut().filter(|_| kind != OperationKind::DryRun) {
-                jobs.reconcile(self.clients, &group, kind).await?;
+                // A Job of one kind must not hold up a restore.
+                outcome = outcome.and(jobs.reconcile(self.clients, &group, kind).await);
             } else if let Some(operation) = running_operation(&group, kind) {
                 self.tasks.entry(kind).or_insert_with(|| {
                     let work = Box::pin(worker::run(self.clients.clone(), kind, fingerprint(&group, operation)));
@@ -71,7 +73,7 @@ impl Dispatcher<'_> {
                 });
             }
         }
-        Ok(())
+        outcome
     }
 
     async fn accept_requests(&self) -> Result<Group> {

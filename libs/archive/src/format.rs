@@ -195,6 +195,9 @@ pub struct Manifest {
     /// The tables whose rows it may lack, as `schema.table`, each with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub incomplete_tables: BTreeMap<String, String>,
+    /// The retention in effect, in days, unless it was the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_days: Option<u16>,
 }
 
 impl Manifest {

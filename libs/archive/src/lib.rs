@@ -31,5 +31,5 @@ pub use requests::{
     RequestStep, can_cancel, check_request, check_url, must_finish, next_request_step, operation_uuid,
     running_operation,
 };
-pub use retention::{expired_backups, spare_backups_in_use};
+pub use retention::{DEFAULT_RETENTION_DAYS, expired_backups, retention_days, spare_backups_in_use};
 pub use tables::TableSelector;

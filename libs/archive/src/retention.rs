@@ -10,6 +10,15 @@ use crate::format::{Manifest, Verification};
 use crate::outline::Outline;
 use crate::requests::running_operation;
 
+/// The retention of an archive for which none was ever configured, in days.
+pub const DEFAULT_RETENTION_DAYS: u16 = 7;
+
+/// The configured retention, or else the one that the `backups` last had. A group that takes an archive over, or whose values
+/// have lost the setting, must not shorten it.
+pub fn retention_days(configured: Option<u16>, backups: &[Manifest]) -> Option<u16> {
+    configured.or_else(|| backups.iter().rev().find_map(|backup| backup.retention_days))
+}
+
 /// The backups that no restore to `cutoff` or later needs. The last verified backup is never among them.
 pub fn expired_backups<'a>(
     outline: &Outline,
@@ -47,4 +56,21 @@ pub fn spare_backups_in_use(group: &Group, expired: &mut Vec<&Manifest>) -> Resu
         expired.retain(|backup| backup.id != plan.backup);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An archive keeps its last retention until another one is configured.
+    #[test]
+    fn an_archive_keeps_its_retention() {
+        let backups = [Some(14), Some(30), None].map(|retention_days| Manifest {
+            retention_days,
+            ..Manifest::default()
+        });
+        assert_eq!(retention_days(None, &backups), Some(30));
+        assert_eq!(retention_days(Some(3), &backups), Some(3));
+        assert_eq!(retention_days(None, &[]), None);
+    }
 }

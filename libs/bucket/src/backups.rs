@@ -48,7 +48,8 @@ impl Catalog {
 
     fn tolerate<T>(&mut self, read: Result<T, BucketError>) -> Result<Option<T>, BucketError> {
         match read {
-            Err(error) if error.is_unreadable_object() => {
+            // The listing has succeeded, so a refusal is about this object, as for one in cold storage.
+            Err(error) if error.is_unreadable_object() || matches!(error, BucketError::Access { .. }) => {
                 self.damage.push(error.to_string());
                 Ok(None)
             }
@@ -141,7 +142,7 @@ impl Bucket {
     ///
     /// # Errors
     /// If the catalog has damage, since the unreadable objects may need those logs, or if a request fails. A backup
-    /// that the store refuses to delete stays restorable, and does not keep the earlier ones from being deleted.
+    /// that the store refuses to delete stays restorable, and does not keep the others from being deleted.
     pub async fn prune(&self, catalog: &Catalog, expired: &[&Manifest]) -> Result<(), BucketError> {
         if let Some(damage) = catalog.damage.first() {
             return Err(BucketError::Unusable(format!(
@@ -153,11 +154,11 @@ impl Bucket {
         let Some(&latest) = kept.last() else { return Ok(()) };
         let mut result = Ok(());
         for backup in expired {
-            if backup.id < latest.id && result.is_ok() {
-                result = self.delete_documents(&backup.id).await;
-                if result.is_ok() {
+            if backup.id < latest.id {
+                let Err(error) = self.delete_documents(&backup.id).await else {
                     continue;
-                }
+                };
+                result = result.and(Err(error));
             }
             kept.push(backup);
         }

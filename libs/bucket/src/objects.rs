@@ -17,7 +17,7 @@ use crate::backups::ManifestCache;
 use crate::connect::BucketOptions;
 use crate::error::BucketError;
 use crate::key::Key;
-use crate::request::{OutagePolicy, demands_checksum, is_not_implemented};
+use crate::request::{OutagePolicy, demands_checksum, is_not_implemented, is_outage};
 
 const FORMAT_OBJECT: &str = "bloodraven.json";
 pub(crate) const DOCUMENT_SUFFIX: &str = ".json.zst.age";
@@ -284,13 +284,16 @@ impl Bucket {
             let mut results = self
                 .store
                 .delete_stream(futures::stream::iter(paths.clone()).map(Ok).boxed());
+            let mut outcome = Ok(());
             while let Some(result) = results.next().await {
                 match result {
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                    Err(error) => return Err(error),
+                    Err(error) if is_outage(&error) => return Err(error),
+                    // A protected object must not keep the later ones.
+                    Err(error) => outcome = outcome.and(Err(error)),
                 }
             }
-            Ok(())
+            outcome
         });
         deletion.await.map_err(|error| self.access_error(prefix, &error))
     }

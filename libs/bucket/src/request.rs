@@ -90,7 +90,7 @@ pub(crate) fn is_not_implemented(error: &object_store::Error) -> bool {
     matches!(response(error), Some((501, _)))
 }
 
-fn is_outage(error: &object_store::Error) -> bool {
+pub(crate) fn is_outage(error: &object_store::Error) -> bool {
     match response(error) {
         Some((400, body)) => body.contains("<Code>RequestTimeout</Code>"),
         // A missing feature and a full store need an administrator.

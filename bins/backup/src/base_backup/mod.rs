@@ -6,7 +6,9 @@ mod other_engines;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use bloodraven_archive::{Cause, Entry, Manifest, expired_backups, spare_backups_in_use};
+use bloodraven_archive::{
+    Cause, DEFAULT_RETENTION_DAYS, Entry, Manifest, expired_backups, retention_days, spare_backups_in_use,
+};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::SiteName;
@@ -92,6 +94,7 @@ async fn make_copy(task: &Task, before: &Entry, mut donor: Donor, scope: &Scope)
         time_zone_offsets: Some(sql::time_zone_offsets(&mut donor.session).await?),
         plugins: sql::split_plugins(&sql::value::<String>(&mut donor.session, sql::REPLAY_PLUGINS).await?),
         entry_before: before.number,
+        retention_days: retention_days(config.retention_days, &clients.bucket.catalog(before).await?.backups),
         ..Manifest::default()
     };
     let copy = Launcher::for_backup(config, task.directory.join("data"), &manifest)?
@@ -163,7 +166,8 @@ async fn prune(clients: &Clients) -> Result<()> {
     archiver::check_owner(clients, &head, &group)?;
     // Both clocks must agree, so that a wrong one cannot expire everything.
     let latest = catalog.backups.last().context("the new backup is not listed")?.time;
-    let retention = jiff::SignedDuration::from_hours(24 * i64::from(clients.config.backup.retention_days));
+    let days = retention_days(clients.config.backup.retention_days, &catalog.backups);
+    let retention = jiff::SignedDuration::from_hours(24 * i64::from(days.unwrap_or(DEFAULT_RETENTION_DAYS)));
     let cutoff = latest.min(clients.clock.now().inner()).checked_sub(retention)?;
     let mut expired = expired_backups(&catalog.outline(head), &catalog.backups, &catalog.verifications, cutoff);
     spare_backups_in_use(&group, &mut expired).map_err(|kind| anyhow!("a {kind} that is running may need them"))?;

@@ -188,3 +188,38 @@ fn names(s3: &Mutex<S3>, prefix: &str) -> Vec<String> {
         .cloned()
         .collect()
 }
+
+/// A manifest that the store refuses to return counts as damage, and hides no other backup.
+#[tokio::test]
+async fn a_refused_manifest_affects_one_backup() {
+    let (mock, _) = start("", |_, request| {
+        (request.starts_with("GET") && request.contains("/b2.json")).then_some((403, "InvalidObjectState"))
+    })
+    .await;
+    let catalog = Archive::on(&mock).fill().await.catalog().await;
+    assert_eq!(Vec::from_iter(catalog.backups.iter().map(|backup| &backup.id)), ["b3"]);
+    assert!(
+        catalog
+            .damage
+            .iter()
+            .any(|damage| damage.contains("InvalidObjectState"))
+    );
+}
+
+/// A protected backup does not keep a later one from expiring.
+#[tokio::test]
+async fn a_protected_backup_keeps_no_later_one() {
+    let (mock, s3) = start("", |_, _| None).await;
+    let archive = Archive::on(&mock).fill().await;
+    let mut latest = archive.catalog().await.backups[1].clone();
+    (latest.id, latest.entry_before) = ("b4".to_owned(), 4);
+    archive.bucket.commit_backup(&latest).await.unwrap();
+    s3.lock().unwrap().protected.push("/b2.json");
+    let catalog = archive.catalog().await;
+    let expired = Vec::from_iter(&catalog.backups[..2]);
+    assert_fails(archive.bucket.prune(&catalog, &expired).await, "protected");
+    assert_eq!(
+        Vec::from_iter(archive.catalog().await.backups.into_iter().map(|backup| backup.id)),
+        ["b2", "b4"]
+    );
+}

@@ -103,6 +103,9 @@ impl Backup<Task> for PlannedBackup<'_> {
     async fn check_early(&self, group: &Group, sites: &[Site<'_>], present: &GtidSet) -> Result<()> {
         space::require_known(self.task, sites).await.map_err(failure)?;
         if !timeline::may_discard_unarchived(self.task) {
+            timeline::require_own_archive_or_no_tables(self.task, group, sites, present)
+                .await
+                .map_err(failure)?;
             timeline::require_archived(self.task, group, present)
                 .await
                 .map_err(failure)?;

@@ -33,6 +33,16 @@ pub(super) async fn read_variables(site: &Site<'_>, names: &[&'static str]) -> R
     names.iter().map(|name| Ok((*name, row.get(name)?))).collect()
 }
 
+pub(super) async fn has_tables(site: &Site<'_>) -> Result<bool> {
+    const QUERY: &str = "EXISTS (SELECT 1 FROM information_schema.tables \
+         WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven'))";
+    let read = async { sql::value::<u8>(&mut connect(site).await?, QUERY).await };
+    Ok(timeout(STATEMENT_TIMEOUT, read)
+        .await
+        .context("the server does not respond")??
+        == 1)
+}
+
 /// A clone of encrypted data would fail after it has dropped the site's own. A server that encrypts its redo log has a working key.
 pub(super) async fn require_keyring(site: &Site<'_>) -> Result<()> {
     let found = read_variables(site, &["innodb_redo_log_encrypt"]).await?;

@@ -13,6 +13,7 @@ use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{Group, SiteName};
 use tokio::time::{Instant, sleep};
 
+use super::site::{self, Site};
 use crate::restore::present_transactions;
 use crate::task::Task;
 use crate::{archiver, outage};
@@ -94,6 +95,30 @@ pub(super) async fn record_last_promotion(task: &Task, group: &Group) -> Result<
             Err(error) if deadline.has_expired(&task.clients.bucket).await => return Err(error),
             Ok(()) | Err(_) => sleep(POLL_INTERVAL).await,
         }
+    }
+    Ok(())
+}
+
+/// Refuses to replace the tables of a group that has never written the archive, such as one that was installed again on its old volumes.
+pub(super) async fn require_own_archive_or_no_tables(
+    task: &Task,
+    group: &Group,
+    sites: &[Site<'_>],
+    present: &GtidSet,
+) -> Result<()> {
+    // A repeated attempt may find the tables that the first one has restored.
+    if present.is_empty()
+        || bloodraven_failover::restore::unfinished(group).is_some()
+        || own_head(task, group).await?.is_some()
+    {
+        return Ok(());
+    }
+    for site in sites {
+        ensure!(
+            !site::has_tables(site).await?,
+            "the restore could not be undone, because \"{}\" has tables, and the archive is not this group's; accept their loss with --discard-unarchived",
+            site.address.site
+        );
     }
     Ok(())
 }

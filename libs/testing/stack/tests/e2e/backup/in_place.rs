@@ -410,6 +410,13 @@ async fn a_new_group_takes_over_an_abandoned_archive() -> TestResult {
     assert_restore_fails(&stack, "restore with --from").await?;
     former.stop(Component::Backup).await?;
 
+    as_root(&stack, IAD, &["CREATE TABLE app.only_here (id INT PRIMARY KEY)"]).await?;
+    assert_restore_fails(&stack, "accept their loss with --discard-unarchived").await?;
+    as_root(&stack, IAD, &["DROP TABLE app.only_here"]).await?;
+    for site in [PDX, ORD] {
+        catch_up(&stack, site, IAD).await?;
+    }
+
     as_root(&stack, IAD, &["ALTER SCHEMA app READ ONLY = 1"]).await?;
     assert_restore_fails(&stack, "read-only schema: app").await?;
     as_root(&stack, IAD, &["ALTER SCHEMA app READ ONLY = 0"]).await?;
