@@ -101,10 +101,16 @@ impl<C: Clock> Purger<C> {
         if Instant::now() >= *next_privilege_check {
             let missing = self.server.missing_purge_privileges().await?;
             if !missing.is_empty() {
+                // The purge itself needs only some of them, and any error would follow from the missing ones.
+                drop(self.make_room().await);
                 return Err(PassError::Privileges(missing));
             }
             *next_privilege_check = Instant::now() + IDLE_INTERVAL;
         }
+        self.make_room().await
+    }
+
+    async fn make_room(&self) -> Result<(Snapshot, Option<String>), PassError> {
         let mut snapshot = self.observe().await?;
         // A refusal of the other steps is reported only after the purge, which may be what removes its cause.
         let mut other_steps = Ok(());

@@ -44,6 +44,11 @@ impl Failure {
         matches!(self, Self::Status(status) if status.code == 403)
     }
 
+    /// Whether the request was malformed, such as by an invalid selector.
+    pub(crate) fn is_bad_request(&self) -> bool {
+        matches!(self, Self::Status(status) if status.code == 400)
+    }
+
     /// Whether a PUT without a resource version was refused because the object exists.
     pub(crate) fn lacks_resource_version(&self) -> bool {
         matches!(self, Self::Status(status) if Self::has_invalid_field(status, "metadata.resourceVersion"))
@@ -109,6 +114,8 @@ impl From<kube::Error> for Failure {
         Self::NoResponse(text)
     }
 }
+
+impl std::error::Error for Failure {}
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -103,8 +103,9 @@ impl KubernetesTaints {
             .await
     }
 
-    /// Lists the nodes that a site of the group selects or that have the group's taint.
-    async fn list_affected(&self, group: &Group) -> Result<Vec<SelectedNode>, Failure> {
+    /// Lists the nodes that a site of the group selects or that have the group's taint, and the problems of invalid selectors.
+    async fn list_affected(&self, group: &Group) -> Result<(Vec<SelectedNode>, Vec<String>), Failure> {
+        let mut problems = Vec::new();
         let mut found: BTreeMap<String, SelectedNode> = BTreeMap::new();
         let own = group.key.to_string();
         for node in self.list_marked().await? {
@@ -115,13 +116,21 @@ impl KubernetesTaints {
         }
         for site in group.spec.sites.iter().filter(|site| site.has_tainted_nodes()) {
             let selector = ListParams::default().labels(&format_selector(&site.taint_node_selector));
-            for node in self.list(&selector).await? {
+            let nodes = match self.list(&selector).await {
+                // No node can have an invalid label, and the other sites' taints must still follow the primary.
+                Err(failure) if failure.is_bad_request() => {
+                    problems.push(format!("the taintNodeSelector of {} is invalid: {failure}", site.name));
+                    Vec::new()
+                }
+                nodes => nodes?,
+            };
+            for node in nodes {
                 let sites = Vec::new();
                 let selected = found.entry(node.name_any()).or_insert(SelectedNode { node, sites });
                 selected.sites.push(site.name.clone());
             }
         }
-        Ok(found.into_values().collect())
+        Ok((found.into_values().collect(), problems))
     }
 
     /// Returns the desired state of each node, and the reasons why some cannot be tainted. A node stays untainted while
@@ -214,8 +223,9 @@ impl KubernetesTaints {
 impl NodeTaints for KubernetesTaints {
     async fn set_taints(&self, group: &Group, sites: Option<&BTreeMap<SiteName, bool>>) -> TaintOutcome {
         match self.list_affected(group).await {
-            Ok(nodes) => {
-                let plan = self.plan_taints(group, nodes, sites).await;
+            Ok((nodes, problems)) => {
+                let mut plan = self.plan_taints(group, nodes, sites).await;
+                plan.problems.extend(problems);
                 self.apply_taints(&group.key, plan).await
             }
             Err(failure) => TaintOutcome {

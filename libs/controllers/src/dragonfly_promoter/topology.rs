@@ -212,6 +212,7 @@ impl CacheReconciler {
                 Err(error) => return outcome.errors.push(error.to_string()),
             }
         }
+        let is_labelled = self.labelled.is_some() || (promotes && label_master(ctx, group, &plan).await);
         match plan.action {
             Some(CacheAction::Attach { site, master }) => {
                 let Some((replica, master)) = CacheAddress::of(group, &site).zip(CacheAddress::of(group, &master))
@@ -233,7 +234,7 @@ impl CacheReconciler {
             }
             // Promote only after the Service has stopped routing to the old master: removing its label is part of
             // fencing it.
-            Some(action) if self.labelled.is_some() => {
+            Some(action) if is_labelled => {
                 self.written = promote(ctx, group, plan.status, action, outcome).await;
                 outcome.is_unfinished = true;
             }
@@ -268,6 +269,23 @@ impl CacheReconciler {
             }
         }
     }
+}
+
+/// Labels only the recorded master, so that another site's pod, which refuses its labels, does not prevent a promotion.
+async fn label_master<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
+    group: &Group,
+    plan: &CachePlan,
+) -> bool {
+    let master = group
+        .status
+        .dragonfly
+        .as_deref()
+        .and_then(|status| status.active_site.as_ref());
+    let Some(own) = master.and_then(|master| labels(plan)?.remove_entry(master)) else {
+        return false;
+    };
+    ctx.labels.set_cache_labels(group, &BTreeMap::from([own])).await.is_ok()
 }
 
 fn labels(plan: &CachePlan) -> Option<BTreeMap<SiteName, CacheLabels>> {

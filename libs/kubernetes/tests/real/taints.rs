@@ -106,7 +106,16 @@ async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
         nodes.map(|(node, keys)| (node.to_owned(), owned(keys))).into()
     };
 
-    let first = taints.set_taints(&group, Some(&with_primary("iad"))).await;
+    let mut mistyped = group.clone();
+    mistyped.spec.sites[2].role = bloodraven_types::SiteRole::PrimaryCandidate;
+    mistyped.spec.sites[2].taint_node_selector = [("zone".to_owned(), "us east".to_owned())].into();
+    let mut first = taints.set_taints(&mistyped, Some(&with_primary("iad"))).await;
+    assert!(
+        first
+            .problem
+            .take()
+            .is_some_and(|problem| problem.to_string().contains("is invalid"))
+    );
     assert_eq!(changes(&first), [("west for pdx".to_owned(), TaintAction::Add)]);
     assert_eq!(keys(cluster), of(&[FOREIGN], &[OURS]));
     let west = cluster.json(&["get", "node", "west"]);
