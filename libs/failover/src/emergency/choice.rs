@@ -205,6 +205,7 @@ fn preference_key(group: &Group, assessment: &Assessment<'_>) -> Preference {
         _ if assessment.has_failed_applier() => 3,
         Some(run) if has_failed_attempt(run, site) => 3,
         Some(run) if was_too_slow(run, assessment) => 3,
+        Some(_) if super::loss::awaited_primary(group) == Some(site) => 0,
         Some(run) if was_just_promoted(group, run, site) => 2,
         Some(run) if run.cause == EmergencyCause::NoWriter && run.source_site.as_ref() == Some(site) => 0,
         Some(_) | None => 1,

@@ -30,8 +30,14 @@ pub(super) fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<S
         .or_else(|| describe_unlogged_session(group, &history.primary()?.site).filter(|_| has_moved))
 }
 
-/// Describes a primary that is suspected of unlogged writes. A suspicion does not delay a failover, but rules out the claim
-/// that nothing is lost.
+/// The lost primary, if it was stopped on purpose and may have the only copy of some rows.
+pub(super) fn awaited_primary(group: &Group) -> Option<&SiteName> {
+    let source = group.status.emergency.as_deref()?.source_site.as_ref();
+    crate::planned::termination::stopped_with_only_copy(group).filter(|site| Some(*site) == source)
+}
+
+/// Describes a primary that is suspected of unlogged writes. A suspicion does not delay the failover from a primary that has failed,
+/// but rules out the claim that nothing is lost.
 pub(super) fn describe_unlogged_session(group: &Group, primary: &SiteName) -> Option<String> {
     fitness::has_problem(&fitness::recorded_problems(group, primary), code::UNLOGGED_WRITES).then(|| {
         format!("a session on \"{primary}\" set sql_log_bin, so that site may have the only copy of some rows")

@@ -8,10 +8,11 @@ use bloodraven_types::text::counted;
 
 use super::assessment::{Assessment, Survey, describe_transactions};
 use super::known;
-use super::loss::describe_unlogged_changes;
+use super::loss::{awaited_primary, describe_unlogged_changes, describe_unlogged_session};
 use crate::durability;
 use crate::fitness::{self, code};
 use crate::lineage::{Defect, Standing};
+use crate::planned::termination::RETURN_TIMEOUT;
 
 /// The promotion of one candidate.
 pub(super) struct Plan<'a> {
@@ -213,6 +214,13 @@ impl<'a> Plan<'a> {
         let (group, history, name) = (self.survey.group, &self.survey.history, &self.target.site.site);
         if let Some(unlogged) = describe_unlogged_changes(group, history).filter(|_| !self.target.is_last_primary) {
             return Some(unlogged);
+        }
+        if let Some(site) = awaited_primary(group).filter(|site| *site != name) {
+            let doubt = describe_unlogged_session(group, site)?;
+            return Some(format!(
+                "{doubt}; its pod was stopped, and gets {} s to return",
+                RETURN_TIMEOUT.as_secs()
+            ));
         }
         let undone = history.inherited().subtract(&self.goal);
         if !undone.is_empty() {

@@ -105,9 +105,7 @@ fn finding(
         return None;
     }
     let detail = problem.message.clone();
-    // The emergency failover that would follow does not wait for a comparison either.
-    let is_moot = problem.code == code::UNLOGGED_WRITES && is_primary_terminating(group);
-    let finding = if !is_moot && jobs.iter().any(|job| problem.prevents(*job)) {
+    let finding = if jobs.iter().any(|job| problem.prevents(*job)) {
         let advice = (!is_required).then(|| format!("; {}", annotations::pause_advice(group, &site.name)));
         Finding::blocks(check_for_problem(problem), detail + &advice.unwrap_or_default())
     } else if problem.unfit_for.is_empty() {

@@ -36,10 +36,20 @@ const HANDOVER_MAX_SYNC_WAIT: ConfigDuration = ConfigDuration::seconds(3);
 /// the admission controller has switched to it by then.
 pub const TARGET_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long an emergency failover waits for [`stopped_with_only_copy`]. It covers the restart of a pod on another node.
+pub const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// Whether the admission controller has seen that the primary's pod is terminating.
 pub fn is_primary_terminating(group: &Group) -> bool {
     let primary = primary::observed(group);
     primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
+}
+
+/// A terminating primary that may have unlogged writes. No handover moves it, and its pod is expected back with those rows.
+pub fn stopped_with_only_copy(group: &Group) -> Option<&SiteName> {
+    let marked = group.annotation(TERMINATING_PRIMARY)?;
+    let site = &group.spec.sites.iter().find(|site| site.name.as_str() == marked)?.name;
+    fitness::has_problem(&fitness::recorded_problems(group, site), fitness::code::UNLOGGED_WRITES).then_some(site)
 }
 
 /// Whether commits may wait for a terminating replica, although the group can do without it. The topology manager is then about

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use bloodraven_types::annotation::{
     CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY, TERMINATING_SITES,
+    VACATE_CACHE,
 };
 use bloodraven_types::scheduled_failover::ScheduledFailover;
 use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
 
-use super::termination::{HANDOVER_TIMEOUT, TARGET_LOCK_TIMEOUT};
+use super::termination::{HANDOVER_TIMEOUT, RETURN_TIMEOUT, TARGET_LOCK_TIMEOUT, stopped_with_only_copy};
 use super::{Refusal, validate};
 
+use crate::cache_topology::{is_vacated, vacate_request};
 use crate::fitness::status_of;
 use crate::ownership::claim::{self, Claim};
 use crate::status::availability;
@@ -28,6 +30,9 @@ const HANDOVER_MAX_LAG_WAIT: ConfigDuration = ConfigDuration::seconds(20);
 /// How long a handover waits in admission before another candidate is tried. Several attempts fit into the preStop
 /// hook's timeout.
 pub const HANDOVER_ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the cache master stays away from a terminating pod. It covers that pod's hook and shutdown.
+const CACHE_VACATE_PERIOD: Duration = Duration::from_secs(60);
 
 /// One conditional write of a group's annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +55,29 @@ impl Trigger {
     }
 }
 
+/// A primary that has stopped, but keeps its mark because the emergency failover should [wait for it](stopped_with_only_copy).
+fn awaited_primary<'a>(group: &'a Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<&'a SiteName> {
+    let site = stopped_with_only_copy(group)?;
+    match group.status.emergency.as_deref().filter(|run| run.is_live()) {
+        Some(run) => run.source_site.as_ref() == Some(site) && now < run.start_time.after(RETURN_TIMEOUT),
+        None => terminating.contains(site) && primary::published(group).is_none(),
+    }
+    .then_some(site)
+}
+
+/// Returns the request to move the cache master, if its pod is among the terminating ones. That pod's `preStop` hook waits for it.
+pub fn for_cache_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<Trigger> {
+    let master = group.status.dragonfly.as_deref()?.active_site.as_ref()?;
+    // A planned failover moves the cache itself, and a snapshot upgrade restarts the master on purpose.
+    let is_due = terminating.contains(master) && claim::holder(group) == Claim::Free && !is_vacated(group, master, now);
+    is_due.then(|| {
+        Trigger::default().with(
+            VACATE_CACHE,
+            Some(vacate_request(master, now.after(CACHE_VACATE_PERIOD))),
+        )
+    })
+}
+
 /// Returns the write that is due, given the sites whose MySQL pods are terminating.
 pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<Trigger> {
     // A write now would conflict with the run's own writes, and prolong its write outage.
@@ -61,8 +89,9 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Tim
     let has_successor = sites.any(|site| site.role == SiteRole::PrimaryCandidate && !terminating.contains(&site.name));
     let source = primary::published(group).filter(|primary| has_successor && terminating.contains(primary));
     let mut trigger = Trigger::default();
-    if group.annotation(TERMINATING_PRIMARY) != source.map(SiteName::as_str) {
-        trigger = trigger.with(TERMINATING_PRIMARY, source.map(SiteName::to_string));
+    let marked = source.or_else(|| awaited_primary(group, terminating, now));
+    if group.annotation(TERMINATING_PRIMARY) != marked.map(SiteName::as_str) {
+        trigger = trigger.with(TERMINATING_PRIMARY, marked.map(SiteName::to_string));
     }
     let names: Vec<&str> = terminating.iter().map(SiteName::as_str).collect();
     let names = Some(names.join(",")).filter(|names| !names.is_empty() && group.spec.wait_count().is_some());

@@ -265,3 +265,23 @@ fn a_backup_on_the_target_is_killed_as_a_last_resort() {
     world.group.annotations.remove(TERMINATING_PRIMARY);
     assert_eq!(kills(&world, backup), 0);
 }
+
+/// A stopped primary with unlogged writes keeps its mark for a limited time, during which the emergency failover waits for it.
+#[test]
+fn a_primary_with_unlogged_writes_is_awaited_for_a_while() {
+    use bloodraven_failover::fitness::code;
+    use bloodraven_failover::planned::termination::RETURN_TIMEOUT;
+    use bloodraven_types::fitness::SiteProblem;
+
+    let mut group =
+        crate::kit::emergency::EmergencyFixture::at_phase(bloodraven_types::enums::EmergencyPhase::Detected).group;
+    group.annotations.insert(TERMINATING_PRIMARY.to_owned(), IAD.to_owned());
+    let start = group.status.emergency.as_ref().unwrap().start_time;
+    let changes = |group: &bloodraven_types::Group, delay| {
+        for_termination(group, &[].into(), start.after(delay)).map(|trigger| trigger.changes)
+    };
+    assert_eq!(changes(&group, Duration::ZERO), Some(marking(None)));
+    groups::status_of(&mut group, IAD).problems = vec![SiteProblem::new(code::UNLOGGED_WRITES, &[], "")];
+    assert_eq!(changes(&group, RETURN_TIMEOUT / 2), None);
+    assert_eq!(changes(&group, RETURN_TIMEOUT), Some(marking(None)));
+}

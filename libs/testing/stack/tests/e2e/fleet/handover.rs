@@ -24,10 +24,14 @@ fn three_candidates(hint: &str) -> StackOptions {
 }
 
 async fn delete_pod(stack: &Stack, site: &str) -> TestResult {
-    let pod = format!("pod/mysql-orders-{site}-0");
+    begin_termination(stack, &format!("pod/mysql-orders-{site}-0")).await
+}
+
+/// Deletes a pod, which stays terminating.
+pub(crate) async fn begin_termination(stack: &Stack, pod: &str) -> TestResult {
     let finalizer = r#"{"metadata":{"finalizers":["example.com/kubelet"]}}"#;
-    stack.kubectl(["patch", &pod, "--patch", finalizer]).await?;
-    stack.kubectl(["delete", &pod, "--wait=false"]).await?;
+    stack.kubectl(["patch", pod, "--patch", finalizer]).await?;
+    stack.kubectl(["delete", pod, "--wait=false"]).await?;
     Ok(())
 }
 
@@ -211,4 +215,34 @@ async fn a_stopping_candidate_does_not_take_over() -> TestResult {
         .await?;
     assert_eq!(group.status.last_failover, None);
     wait_for_commit(&stack, IAD).await
+}
+
+/// Rows that bypassed the binary log survive a drain: no handover moves the primary, and the failover waits for its return.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_keeps_unlogged_rows() -> TestResult {
+    let stack = start(three_candidates("handover-dump")).await?;
+    let dump = [
+        "SET @@SESSION.SQL_LOG_BIN= 0",
+        "CREATE TABLE app.dumped (id INT PRIMARY KEY)",
+    ];
+    as_root(&stack, IAD, &dump).await?;
+    delete_pod(&stack, IAD).await?;
+    assert!(
+        !stack.call_pre_stop_hook(IAD, GRACE_PERIOD).await?,
+        "the primary has moved"
+    );
+    stack.lab().stop(&mysqld(IAD)).await?;
+    let reason = bloodraven_types::enums::EmergencyWaitReason::IncomparableCandidates;
+    wait_for_emergency_wait_reason(&stack, reason, "sql_log_bin").await?;
+    let gone = r#"{"metadata":{"finalizers":null}}"#;
+    stack
+        .kubectl(["patch", "pod/mysql-orders-iad-0", "--patch", gone])
+        .await?;
+    stack.start_server(IAD).await?;
+    wait_for_commit(&stack, IAD).await?;
+    application(&stack, IAD)
+        .await?
+        .query_drop("SELECT * FROM app.dumped")
+        .await?;
+    Ok(stack.down().await?)
 }
