@@ -11,7 +11,7 @@ rules:
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
     verbs: [get, list, watch, patch]
-  # Notices that the primary's pod is terminating.
+  # Notices that the pod of the primary or of the cache master is terminating.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
@@ -221,6 +221,10 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, patch, list, watch]
+  # Finds the sites' nodes and zones.
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

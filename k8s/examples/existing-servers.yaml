@@ -7,7 +7,8 @@ metadata:
 spec:
   credentials:
     accountsSecret: orders-accounts
-    # `prepare` creates this Secret.
+    # `prepare` creates these two Secrets.
+    mysqlCASecret: orders-mysql-ca
     sidecarsSecret: orders-controllers
   sites:
     # Each host must be fully qualified and reach exactly one server, ready or not, on port 3306 and its sidecar on port

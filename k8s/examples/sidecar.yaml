@@ -132,7 +132,17 @@ spec:
             - name: mysql-run
               mountPath: /var/run/mysqld
             - {name: fence, mountPath: /etc/fence, readOnly: true}
+            # The CAs with which a replica verifies its source: another site, or the source of a standby.
+            - {name: bloodraven-mysql-ca, mountPath: /etc/bloodraven/mysql-ca, readOnly: true}
+            - {name: bloodraven-source-ca, mountPath: /etc/bloodraven/source-ca, readOnly: true}
       volumes:
+        - name: bloodraven-mysql-ca
+          secret: {secretName: orders-mysql-ca, optional: true}
+        - name: bloodraven-source-ca
+          secret:
+            secretName: orders-source
+            optional: true
+            items: [{key: ca.crt, path: ca.crt}]
         - name: mysql-run
           emptyDir: {medium: Memory}
         - name: fence

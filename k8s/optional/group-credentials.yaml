@@ -24,3 +24,25 @@ subjects:
   - {kind: ServiceAccount, name: bloodraven-lag-watcher, namespace: bloodraven-system}
   - {kind: ServiceAccount, name: bloodraven-promoter, namespace: bloodraven-system}
   - {kind: ServiceAccount, name: bloodraven-topology-manager, namespace: bloodraven-system}
+---
+# Lets the topology manager store the CA of a standby's source at the first contact. Not needed if the Secret has `ca.crt`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: bloodraven-orders-source
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [orders-source]
+    verbs: [patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: bloodraven-orders-source
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: bloodraven-orders-source
+subjects:
+  - {kind: ServiceAccount, name: bloodraven-topology-manager, namespace: bloodraven-system}

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, run_admission};
 use bloodraven_kubernetes::{
-    GroupEvent, KubernetesHolds, watch_groups, watch_holds, watch_stopping_primaries, watch_terminating_pods,
+    GroupEvent, KubernetesHolds, watch_groups, watch_holds, watch_stopping_primaries, watch_terminating_caches,
+    watch_terminating_pods,
 };
 use bloodraven_runtime::{BusOnlyConfig, Clients, run_as_leader};
 use bloodraven_service::{BoxError, Context};
@@ -58,7 +59,11 @@ fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Ready<Result<(), 
         pods.map(AdmissionInput::Terminating),
         stopping.map(AdmissionInput::Stopping),
     );
-    let events = select(hold_events, stops);
+    let caches = watch_terminating_caches(clients.client.clone(), clients.namespace.as_deref());
+    let events = select(
+        select(hold_events, stops),
+        caches.map(AdmissionInput::TerminatingCaches),
+    );
     let triggers = Triggers::new(clients.store.clone(), clients.clock);
     // Ending the stream, instead of dropping the task, lets a send in progress finish.
     let input = select(groups, events).take_until(context.cancel.clone().cancelled_owned());

@@ -18,13 +18,17 @@ impl Passwords {
 
     /// Reloads the group's Secret. On failure the previous password is kept; at worst, the cache rejects it.
     pub(crate) async fn refresh(&self, group: &Group) {
-        match self.caches.password(group).await {
-            Ok(password) => {
+        match futures::future::try_join(self.caches.password(group), self.caches.app_password(group)).await {
+            Ok((password, app_password)) => {
                 let auth = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref());
                 let username = auth.and_then(|auth| auth.username.clone());
                 if self.known.set(
                     &group.key,
-                    password.map(|password| CacheCredentials { username, password }),
+                    password.map(|password| CacheCredentials {
+                        username,
+                        password,
+                        app_password,
+                    }),
                 ) {
                     tracing::info!(group = %group.key, "loaded the cache password");
                 }

@@ -196,6 +196,12 @@ pub(crate) enum Verb {
     Cutover(standby::Cutover),
     /// Print the version of the plugin.
     Version,
+    /// The hook of a chart that was rendered without a cluster: check the installed release, and create the missing Secrets.
+    #[command(hide = true)]
+    Presync {
+        /// The chart's plan, as JSON.
+        plan: String,
+    },
     /// Other tools' names for promote. It runs nothing, because their arguments mean other things.
     #[command(hide = true, alias = "switchover", disable_help_flag = true)]
     Failover {

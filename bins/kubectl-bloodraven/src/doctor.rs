@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bloodraven_prerequisites::{
-    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey,
-    check_application_accounts, check_backups_exist, check_clock_skew, check_server_certificates,
+    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_account_hardening,
+    check_application_accounts, check_backups_exist, check_clock_skew, check_exposure, check_server_certificates,
     check_shutdown_libraries, find_needs, judge_group, without_repeated_problems, worst_severity,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
@@ -23,6 +23,7 @@ use crate::args::Output;
 use crate::clock;
 use crate::dry_run::{DryRunOutcome, request_dry_run};
 use crate::exit;
+use crate::exposure;
 use crate::external_dns;
 use crate::failure::root_cause;
 use crate::pods::{self, Pod};
@@ -53,6 +54,9 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
         &found,
     ));
     found.extend(check_backups_exist(&group));
+    let (exposure, skipped) = exposure::read(server, &group).await;
+    found.extend(check_exposure(&group, &exposure));
+    found.extend(skipped.into_iter().map(Finding::skipped));
     found.extend(check_restarts(server, &group).await);
     let found = sort_by_severity(found);
     match options.output {
@@ -101,6 +105,7 @@ async fn check_servers(
     found.extend(find_needs(&survey).into_iter().map(|need| need.finding));
     found.extend(check_shutdown_libraries(&survey));
     found.extend(check_application_accounts(&survey));
+    found.extend(check_account_hardening(&survey));
     found.extend(check_clock_skew(&sites.clocks));
     found.extend(check_server_certificates(&sites.facts, clock::now()));
     Ok(found)
@@ -229,7 +234,7 @@ fn collect_tolerations(site: &SiteName, pods: &[Pod], collected: &mut Vec<PodTol
 }
 
 /// Lists the pods of one component at a site, using the site's selector or, if it has none, the default labels.
-async fn site_pods(
+pub(crate) async fn site_pods(
     server: &Server,
     group: &Group,
     site: &SiteName,

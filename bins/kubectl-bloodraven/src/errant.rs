@@ -128,6 +128,6 @@ async fn open_login(
         .await?
         .remove(&site.name)
         .context("the site has no route")?;
-    let login = target(site, &route, access, credentials);
+    let login = target(site, &route, credentials);
     Ok(Some((route, login)))
 }

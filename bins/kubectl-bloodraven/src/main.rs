@@ -26,6 +26,7 @@ mod ending;
 mod errant;
 mod exit;
 mod explain;
+mod exposure;
 mod external_dns;
 mod failure;
 mod feed;
@@ -36,6 +37,7 @@ mod leases;
 mod liveness;
 mod pods;
 mod prepare;
+mod presync;
 mod promote;
 mod reclone;
 mod render;
@@ -93,7 +95,7 @@ fn main() -> ExitCode {
     if let Some(words) = complete::words_to_complete(std::env::args_os()) {
         return run_in_runtime(async { Ok(complete::run(&words).await) });
     }
-    let arguments = match Arguments::try_parse() {
+    let mut arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {
             // A failure to print cannot be reported anywhere.
@@ -101,6 +103,9 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { exit::SUCCESS });
         }
     };
+    if let Verb::Prepare(options) = &mut arguments.verb {
+        options.access.stores_no_pins = options.dry_run;
+    }
     terminal::select_cluster(&arguments.cluster);
     run_in_runtime(run(&arguments))
 }
@@ -182,6 +187,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Errant(options) => errant::run(server, options).await,
         Verb::Sql(options) => sql::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,
+        Verb::Presync { plan } => presync::run(server, plan).await,
         Verb::Doctor(options) => doctor::run(server, options).await,
     }
 }

@@ -78,6 +78,26 @@ impl Pod {
         !self.is_terminating() && self.has_field("/status/phase", "Running")
     }
 
+    /// Whether it is a server of the `mysql-group` chart.
+    pub(crate) fn is_from_chart(&self) -> bool {
+        self.0.annotations().contains_key("bloodraven.shipstream.io/my.cnf")
+    }
+
+    /// The directory in which a regular container has all files of this Secret.
+    pub(crate) fn mount_path(&self, secret: &str) -> Option<&str> {
+        let is_whole = |volume: &&Value| {
+            volume.pointer("/secret/secretName").is_some_and(|name| name == secret)
+                && volume.pointer("/secret/items").is_none()
+        };
+        let volume = items(&self.0.data, "/spec/volumes").find(is_whole)?.get("name");
+        let mut mounts =
+            items(&self.0.data, "/spec/containers").flat_map(|container| items(container, "/volumeMounts"));
+        mounts
+            .find(|mount| mount.get("name") == volume)?
+            .get("mountPath")?
+            .as_str()
+    }
+
     /// Whether the pod has been assigned to a node.
     pub(crate) fn is_scheduled(&self) -> bool {
         self.0.data.pointer("/spec/nodeName").is_some()

@@ -30,6 +30,7 @@ use crate::servers::execute::{
     DISABLE_BINLOG, OFFLINE_STATEMENTS, ONLINE_STATEMENTS, REFENCE_STATEMENTS, StepExecutor, UNFENCE_STATEMENTS,
 };
 use crate::servers::passwords::{self, Administrator, KnownAccounts};
+use crate::servers::pins;
 
 /// How long to wait for the claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -71,6 +72,9 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
             exit::UNAVAILABLE,
             "nothing was changed: every server must be reachable, because some steps apply to all of them together",
         ));
+    }
+    if !options.dry_run {
+        pins::enable_for_replicas(server, &group).await?;
     }
     let found = survey_needs(&group, &sites, &known, options);
     let plan = steps(&found);
@@ -119,7 +123,7 @@ async fn apply_plan(
     if let Err(problem) = execute_under_claim(server, &options.group, options.watch, sites, known, plan).await? {
         return Ok(Err(problem));
     }
-    sites.try_accounts(group, &options.access, known).await?;
+    sites.try_accounts(group, known).await?;
     let survey = |sites: &Sites| survey_needs(group, sites, known, options);
     await_remaining_needs(group, sites, known, survey).await.map(Ok)
 }

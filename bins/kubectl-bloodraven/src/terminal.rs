@@ -45,10 +45,12 @@ fn selection(cluster: &Cluster) -> String {
 
 /// The text as it is shown to a person.
 pub(crate) fn prepare(text: &str) -> String {
-    escape_lines(&complete_commands(
-        text,
-        SELECTION.get().map_or(NAMESPACE_FLAG, String::as_str),
-    ))
+    escape_lines(&for_selected_cluster(text))
+}
+
+/// The text, with commands that select the same cluster as this one.
+pub(crate) fn for_selected_cluster(text: &str) -> String {
+    complete_commands(text, SELECTION.get().map_or(NAMESPACE_FLAG, String::as_str))
 }
 
 /// Prints JSON or YAML, whose values must stay as they are stored.

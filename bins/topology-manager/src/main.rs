@@ -3,6 +3,7 @@
 mod group;
 mod presence;
 mod report;
+mod spread;
 mod watch;
 
 use std::process::ExitCode;

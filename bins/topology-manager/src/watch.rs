@@ -16,7 +16,7 @@ use bloodraven_sidecar_api::SidecarClient;
 use bloodraven_types::RunId;
 use futures::StreamExt;
 
-use crate::{group, report};
+use crate::{group, report, spread};
 
 /// Watches the groups.
 pub(crate) fn spawn(
@@ -40,8 +40,13 @@ pub(crate) fn spawn(
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let (connection, bus, ids) = (clients.connection.clone(), clients.bus.clone(), context.ids);
     let dry_runs = DryRuns::new(clients, context.config.common());
+    let clients = clients.clone();
     let groups = supervise_groups(news, can_keep_tasks, move |feed| {
-        let key = &feed.latest().key;
+        let placement = spread::follow(clients.clone(), feed.subscribe(), feed.pace());
+        let (key, stop) = (&feed.latest().key, cancel.child_token());
+        tasks.spawn(format!("placement {key}"), async move {
+            stop.run_until_cancelled(placement).await;
+        });
         let generation = steps.start_generation(key);
         let name = format!("dry runs {key}");
         let answers = serve_dry_runs(

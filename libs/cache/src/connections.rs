@@ -11,17 +11,17 @@ use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo, Pipeline,
     RedisConnectionInfo, RedisError, ServerErrorKind, TlsCertificates, Value,
 };
-use secrecy::ExposeSecret;
+use secrecy::{ExposeSecret, SecretString};
 
-use crate::group_mark;
 use crate::options::{CacheCredentials, CacheOptions, CachePasswords, CacheTls};
+use crate::{app_user, group_mark};
 
 /// Opens connections and keeps one idle connection to each server.
 #[derive(Clone)]
 pub(crate) struct Connections {
     options: Arc<CacheOptions>,
     passwords: CachePasswords,
-    idle: Arc<Mutex<HashMap<CacheAddress, MultiplexedConnection>>>,
+    idle: Arc<Mutex<HashMap<CacheAddress, Connection>>>,
 }
 
 /// A connection to one server, with its address for messages.
@@ -30,6 +30,8 @@ pub(crate) struct Connection {
     inner: MultiplexedConnection,
     timeout: Duration,
     leadership: Leadership,
+    /// The applications' password that was set when the connection was opened.
+    app_password: Option<SecretString>,
 }
 
 impl Connections {
@@ -58,10 +60,16 @@ impl Connections {
         })
     }
 
-    /// The idle connection, if there is one.
+    /// The idle connection, unless the applications have got another password since it was opened.
     pub(crate) fn take_idle(&self, address: &CacheAddress) -> Option<Connection> {
-        let inner = self.lock().remove(address)?;
-        Some(self.connection(address, inner))
+        let (idle, wanted) = (self.lock().remove(address)?, self.app_password(address));
+        let is_current = idle.app_password.as_ref().map(ExposeSecret::expose_secret)
+            == wanted.as_ref().map(ExposeSecret::expose_secret);
+        is_current.then_some(idle)
+    }
+
+    fn app_password(&self, address: &CacheAddress) -> Option<SecretString> {
+        self.credentials(address)?.app_password
     }
 
     /// The idle connection, or a new one.
@@ -87,7 +95,11 @@ impl Connections {
         match tokio::time::timeout(timeout, opening).await {
             Ok(Ok(inner)) => {
                 let mut connection = self.connection(address, inner);
-                group_mark::check_or_set(&mut connection).await.map(|()| connection)
+                group_mark::check_or_set(&mut connection).await?;
+                if let Some(password) = connection.app_password.clone() {
+                    app_user::set(&mut connection, password.expose_secret()).await?;
+                }
+                Ok(connection)
             }
             Ok(Err(error)) => Err(to_cache_error(address, "connect", &error)),
             Err(_elapsed) => Err(CacheError::Unresponsive {
@@ -99,7 +111,7 @@ impl Connections {
 
     /// Returns a healthy connection to the pool.
     pub(crate) fn put(&self, connection: Connection) {
-        self.lock().insert(connection.address, connection.inner);
+        self.lock().insert(connection.address.clone(), connection);
     }
 
     fn connection(&self, address: &CacheAddress, inner: MultiplexedConnection) -> Connection {
@@ -108,12 +120,13 @@ impl Connections {
             inner,
             timeout: self.options.command_timeout,
             leadership: self.options.leadership.clone(),
+            app_password: self.app_password(address),
         }
     }
 
     fn client(&self, address: &CacheAddress) -> Result<Client, RedisError> {
         let mut login = RedisConnectionInfo::default().set_skip_set_lib_name();
-        if let Some(CacheCredentials { username, password }) = self.passwords.get(&address.group) {
+        if let Some(CacheCredentials { username, password, .. }) = self.passwords.get(&address.group) {
             login = login.set_password(password.expose_secret());
             if let Some(username) = username {
                 login = login.set_username(username);
@@ -149,7 +162,7 @@ impl Connections {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<CacheAddress, MultiplexedConnection>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<CacheAddress, Connection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -58,6 +58,8 @@ pub struct CacheCredentials {
     pub username: Option<String>,
     /// Its password.
     pub password: SecretString,
+    /// The password of the user that is maintained for applications, if the group has one.
+    pub app_password: Option<SecretString>,
 }
 
 /// The passwords of the groups' caches. Clones share them, so that a changed Secret is used by the next connection.
@@ -80,8 +82,9 @@ impl Default for CacheOptions {
 impl CachePasswords {
     /// Sets or removes a group's credentials. Returns whether they differ from the previous ones.
     pub fn set(&self, group: &GroupKey, login: Option<CacheCredentials>) -> bool {
-        fn expose_credentials(login: &CacheCredentials) -> (Option<&str>, &str) {
-            (login.username.as_deref(), login.password.expose_secret())
+        fn expose_credentials(login: &CacheCredentials) -> (Option<&str>, &str, Option<&str>) {
+            let app = login.app_password.as_ref().map(ExposeSecret::expose_secret);
+            (login.username.as_deref(), login.password.expose_secret(), app)
         }
         let mut logins = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let changed = logins.get(group).map(expose_credentials) != login.as_ref().map(expose_credentials);

@@ -200,11 +200,6 @@ pub(crate) const NODE_RULES: &[NodeRule] = &[
         rule: "!has(self.source) || self.writeLease.enabled",
         message: "source needs the write lease, because the sidecars keep a standby read-only",
     },
-    NodeRule {
-        path: "source.tls",
-        rule: "self.mode in ['disabled', 'required'] || has(self.caFile)",
-        message: "caFile is needed to verify the source",
-    },
 ];
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Policy, PublicationError};
+use bloodraven_types::group::DragonflyAuthSpec;
+use bloodraven_types::names::CACHE_APP_PASSWORD_KEY;
 use bloodraven_types::{Group, SiteName, SiteSpec};
 use kube::{Client, ResourceExt as _};
 use secrecy::SecretString;
@@ -12,7 +14,7 @@ use crate::publication::error;
 use crate::secrets::{SecretError, read_secret};
 
 /// The label for a cache's role.
-const ROLE_LABEL: &str = "shipstream.io/dragonfly-role";
+pub(crate) const ROLE_LABEL: &str = "shipstream.io/dragonfly-role";
 /// The label that the group's cache Service selects by, in addition to the role.
 const TRAFFIC_LABEL: &str = "shipstream.io/dragonfly-traffic";
 const ENABLED: &str = "enabled";
@@ -29,12 +31,12 @@ pub struct KubernetesCaches {
 
 /// An error reading the cache password.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read the cache password of {group} (Secret {secret}, key {key}): {detail}")]
+#[error("cannot read the cache password of {group} (Secret {secret}, key {key}): {cause}")]
 pub struct PasswordError {
     group: String,
     secret: String,
     key: String,
-    detail: String,
+    cause: SecretError,
 }
 
 impl KubernetesCaches {
@@ -62,19 +64,38 @@ impl KubernetesCaches {
     /// # Errors
     /// Fails if the Secret or its key cannot be read.
     pub async fn password(&self, group: &Group) -> Result<Option<SecretString>, PasswordError> {
+        self.read(group, |auth| &auth.password_key).await
+    }
+
+    async fn read(
+        &self,
+        group: &Group,
+        key: fn(&DragonflyAuthSpec) -> &str,
+    ) -> Result<Option<SecretString>, PasswordError> {
         let Some(auth) = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref()) else {
             return Ok(None);
         };
         let failed = |cause: SecretError| PasswordError {
             group: group.key.to_string(),
             secret: auth.secret_name.clone(),
-            key: auth.password_key.clone(),
-            detail: cause.to_string(),
+            key: key(auth).to_owned(),
+            cause,
         };
-        read_secret(&self.client, &group.key, &auth.secret_name, &auth.password_key)
+        read_secret(&self.client, &group.key, &auth.secret_name, key(auth))
             .await
             .map(Some)
             .map_err(failed)
+    }
+
+    /// Reads the applications' password, or returns `None` if the group has none.
+    ///
+    /// # Errors
+    /// Fails if the Secret cannot be read.
+    pub async fn app_password(&self, group: &Group) -> Result<Option<SecretString>, PasswordError> {
+        match self.read(group, |_| CACHE_APP_PASSWORD_KEY).await {
+            Err(error) if matches!(error.cause, SecretError::NoSuchKey) => Ok(None),
+            read => read,
+        }
     }
 }
 

@@ -10,11 +10,15 @@ use std::time::{Duration, Instant};
 use bloodraven_ports::{CredentialsError, GroupSecret, GroupSecrets, SecretAge};
 use bloodraven_types::GroupKey;
 use bloodraven_types::names::CREDENTIALS_LABEL;
+use bloodraven_types::tls::{CA_KEY, PINNED_MODE_KEY, TlsMode};
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 use k8s_openapi::api::core::v1::Secret;
+use kube::api::Patch;
 use kube::{Api, Client, ResourceExt as _};
+use serde_json::json;
 
 use crate::pods::with_request_timeout;
+use crate::requests::patch_params;
 use crate::secrets::decode_value;
 
 /// The age from which any use of a Secret refreshes it in the background.
@@ -107,6 +111,33 @@ impl GroupSecrets for KubernetesSecrets {
             }
         })
     }
+
+    fn pin<'a>(
+        &'a self,
+        group: &'a GroupKey,
+        name: &'a str,
+        authority: &'a str,
+        mode: TlsMode,
+    ) -> BoxFuture<'a, Result<(), CredentialsError>> {
+        Box::pin(async move {
+            let api: Api<Secret> = Api::namespaced(self.client.clone(), &group.namespace);
+            let secret = get_labelled(&api, group, name).await?;
+            if !secret.data.as_ref().is_some_and(|data| data.contains_key(CA_KEY)) {
+                let patch = Patch::Merge(json!({
+                    "metadata": { "resourceVersion": secret.resource_version() },
+                    "stringData": { CA_KEY: authority, PINNED_MODE_KEY: mode.as_str() },
+                }));
+                let stored = with_request_timeout(api.patch(name, &patch_params(), &patch)).await;
+                stored.map_err(|failure| CredentialsError {
+                    secret: name.to_owned(),
+                    detail: format!("cannot store the source's CA ({failure}); add it as {CA_KEY}, or let the topology manager patch the Secret"),
+                })?;
+            }
+            let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+            entries.remove(&(group.clone(), name.to_owned()));
+            Ok(())
+        })
+    }
 }
 
 impl fmt::Debug for KubernetesSecrets {
@@ -115,13 +146,12 @@ impl fmt::Debug for KubernetesSecrets {
     }
 }
 
-async fn fetch(client: Client, group: GroupKey, name: String) -> ReadResult {
+async fn get_labelled(api: &Api<Secret>, group: &GroupKey, name: &str) -> Result<Secret, CredentialsError> {
     let unusable = |detail| CredentialsError {
-        secret: name.clone(),
+        secret: name.to_owned(),
         detail,
     };
-    let api: Api<Secret> = Api::namespaced(client, &group.namespace);
-    let secret = with_request_timeout(api.get(&name)).await.map_err(|failure| {
+    let secret = with_request_timeout(api.get(name)).await.map_err(|failure| {
         let fix = "; grant the controllers `get` on it, as k8s/optional/group-credentials.yaml does";
         unusable(format!("{failure}{}", if failure.is_forbidden() { fix } else { "" }))
     })?;
@@ -132,13 +162,26 @@ async fn fetch(client: Client, group: GroupKey, name: String) -> ReadResult {
             group.name
         )));
     }
+    Ok(secret)
+}
+
+async fn fetch(client: Client, group: GroupKey, name: String) -> ReadResult {
+    let secret = get_labelled(&Api::namespaced(client, &group.namespace), &group, &name).await?;
     let entries = secret
         .data
         .into_iter()
         .flatten()
         .filter(|(_, value)| !value.0.trim_ascii().is_empty());
     let values = entries
-        .filter_map(|(key, value)| Some((key, decode_value(&value.0).ok()?)))
+        .filter_map(|(key, value)| {
+            // PEM may have any bytes around its blocks. The files that MySQL generates end with a NUL.
+            let text = if key == CA_KEY {
+                String::from_utf8_lossy(&value.0).into_owned().into()
+            } else {
+                decode_value(&value.0).ok()?
+            };
+            Some((key, text))
+        })
         .collect();
     Ok(Arc::new(GroupSecret { name, values }))
 }

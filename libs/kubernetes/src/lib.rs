@@ -29,6 +29,7 @@ mod jobs;
 mod leadership;
 mod lease;
 mod permissions;
+mod placement;
 mod pods;
 mod publication;
 mod requests;
@@ -50,10 +51,11 @@ pub use kube::Client;
 pub use leadership::{KubernetesLeaders, leader_only_client};
 pub use lease::{KubernetesLeases, watch_write_leases};
 pub use permissions::{Permission, has_rbac_permission};
+pub use placement::read_placement;
 pub use publication::KubernetesPublication;
 pub use store::{KubernetesStore, StoreOptions};
 pub use taints::KubernetesTaints;
-pub use terminating::{watch_stopping_primaries, watch_terminating_pods};
+pub use terminating::{watch_stopping_primaries, watch_terminating_caches, watch_terminating_pods};
 pub use watch::{GroupEvent, watch_group, watch_group_sparingly, watch_groups};
 
 /// The field manager of every write and the reporting controller of every Event, shared by all components.

@@ -23,9 +23,21 @@ pub fn watch_terminating_pods(
     client: Client,
     namespace: Option<&str>,
 ) -> impl Stream<Item = Vec<SitePod>> + Send + use<> {
+    watch_pods(client, namespace, ROLE_LABEL)
+}
+
+/// Yields the same for the caches' pods.
+pub fn watch_terminating_caches(
+    client: Client,
+    namespace: Option<&str>,
+) -> impl Stream<Item = Vec<SitePod>> + Send + use<> {
+    watch_pods(client, namespace, crate::cache::ROLE_LABEL)
+}
+
+fn watch_pods(client: Client, namespace: Option<&str>, label: &str) -> impl Stream<Item = Vec<SitePod>> + Send + use<> {
     let api: Api<Pod> = watch_api(client, namespace);
     let mut pods = Objects::new(parse_pod);
-    watch(api, ROLE_LABEL).filter_map(move |event| {
+    watch(api, label).filter_map(move |event| {
         std::future::ready(pods.apply(event).then(|| {
             let terminating = pods.known.values().filter(|pod| pod.is_terminating);
             let namespaces: BTreeSet<_> = terminating.map(|pod| &pod.namespace).collect();

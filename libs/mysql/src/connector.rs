@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::error_text::error_text;
+use crate::group_access::is_tls_error;
 use crate::host::{Host, InvalidHost};
 use crate::login;
 use crate::options::{ClientTls, MysqlOptions};
@@ -51,10 +52,11 @@ pub(crate) enum ConnectError {
     #[error("no connection to {address} within {timeout:?}")]
     Timeout { address: String, timeout: Duration },
     /// The client failed, or the server rejected the connection.
-    #[error("cannot connect to {address}: {}", error_text(source))]
+    #[error("cannot connect to {address}: {}{advice}", error_text(source))]
     Client {
         address: String,
         source: mysql_async::Error,
+        advice: String,
     },
 }
 
@@ -120,10 +122,16 @@ impl Connector {
         let address = format!("{host}:{}", self.address.port);
         match tokio::time::timeout_at(deadline, Connection::open(options)).await {
             Ok(Ok(connection)) => Ok(connection),
-            Ok(Err(error)) => Err(ConnectError::Client {
-                address,
-                source: login::normalize_error(error),
-            }),
+            Ok(Err(error)) => {
+                let source = login::normalize_error(error);
+                let advice = self.options.tls.advice.as_ref().filter(|_| is_tls_error(&source));
+                let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
+                Err(ConnectError::Client {
+                    address,
+                    source,
+                    advice,
+                })
+            }
             Err(_elapsed) => Err(ConnectError::Timeout {
                 address,
                 timeout: self.options.connect_timeout,

@@ -81,8 +81,19 @@ impl Database for MysqlDatabase {
         self.sources.read(&self.options, group, source, read).await
     }
 
-    fn configured_tls(&self) -> ChannelTls {
-        self.options.replication_tls.channel.clone()
+    async fn configured_tls(&self, source: &ServerAddress) -> ChannelTls {
+        let shared = Connector {
+            options: Arc::clone(&self.options),
+            address: source.clone(),
+        };
+        let own = shared
+            .with_group_credentials(bloodraven_ports::SecretAge::Any)
+            .await
+            .unwrap_or(shared);
+        own.options
+            .replication_tls
+            .channel
+            .for_source(&source.host, source.port)
     }
 
     async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {

@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use bloodraven_ports::{CredentialsError, DatabaseError, SecretAge};
+use bloodraven_ports::{CredentialsError, DatabaseError, GroupSecret, SecretAge};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
-use bloodraven_types::plugin;
-use bloodraven_types::tls::TlsMode;
+use bloodraven_types::tls::{CA_KEY, PINNED_MODE_KEY, PINS_DIRECTORY_KEY, SOURCE_PIN, TlsMode};
+use bloodraven_types::{GroupKey, plugin};
 use mysql_async::{Error, IoError};
 use secrecy::ExposeSecret as _;
 use tokio::time::Instant;
@@ -40,10 +40,7 @@ impl Connector {
             ..MysqlOptions::clone(&self.options)
         };
         if let Some(name) = &own.mysql_ca_secret {
-            options.tls.ca_pem = Some(secrets.read(key, name, age).await?.expose("ca.crt")?.to_owned());
-            if !options.tls.mode.verifies() {
-                options.tls.mode = TlsMode::VerifyIdentity;
-            }
+            trust(&mut options, &*secrets.read(key, name, age).await?, key)?;
         }
         Ok(Self {
             options: Arc::new(options),
@@ -99,6 +96,38 @@ impl Connector {
     }
 }
 
+/// Makes the options verify the servers with the CAs in a group's Secret.
+fn trust(options: &mut MysqlOptions, secret: &GroupSecret, group: &GroupKey) -> Result<(), CredentialsError> {
+    options.tls.ca_pem = Some(secret.expose(CA_KEY)?.to_owned());
+    let Ok(pinned) = secret.expose(PINNED_MODE_KEY) else {
+        if !options.tls.mode.verifies() {
+            options.tls.mode = TlsMode::VerifyIdentity;
+        }
+        return Ok(());
+    };
+    options.tls.mode = TlsMode::of_pin(Some(pinned));
+    options.tls.advice = Some(format!(
+        "it does not match a CA that is pinned in the Secret {}; see {}",
+        secret.name,
+        plugin!(group, "prepare")
+    ));
+    // Settings that are derived from the controllers' own name a CA that has not signed these servers.
+    let replicas = &mut options.replication_tls;
+    if !replicas.replaces_equal_checks {
+        let files = secret
+            .expose(PINS_DIRECTORY_KEY)
+            .ok()
+            .map(|directory| format!("{directory}/{SOURCE_PIN}"));
+        replicas.channel.mode = if files.is_some() {
+            options.tls.mode
+        } else {
+            TlsMode::Required
+        };
+        (replicas.replaces_equal_checks, replicas.channel.authority) = (files.is_some(), files);
+    }
+    Ok(())
+}
+
 /// Whether the server rejected the login, or its certificate was rejected.
 fn may_be_caused_by_credentials(error: &ConnectError) -> bool {
     matches!(
@@ -111,10 +140,11 @@ fn may_be_caused_by_credentials(error: &ConnectError) -> bool {
 }
 
 pub(crate) fn is_certificate_rejected(error: &ConnectError) -> bool {
-    let ConnectError::Client { source, .. } = error else {
-        return false;
-    };
-    match source {
+    matches!(error, ConnectError::Client { source, .. } if is_tls_error(source))
+}
+
+pub(crate) fn is_tls_error(error: &Error) -> bool {
+    match error {
         Error::Io(IoError::Tls(_)) => true,
         Error::Io(IoError::Io(cause)) => cause.kind() == ErrorKind::InvalidData,
         Error::Server(_) | Error::Driver(_) | Error::Other(_) | Error::Url(_) => false,

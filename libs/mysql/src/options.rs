@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{AllowedHosts, GroupSecrets, Leadership, Password};
-use bloodraven_types::tls::{ChannelTls, TlsMode};
+use bloodraven_ports::{AllowedHosts, GroupSecrets, Leadership, Password, ReplicationSource};
+use bloodraven_types::source::SourceSpec;
+use bloodraven_types::tls::{CA_KEY, ChannelTls, PINNED_MODE_KEY, TlsMode};
 
 /// Settings of the adapter. `Debug` shows no secret.
 #[derive(Clone, Debug)]
@@ -50,6 +51,8 @@ pub struct ClientTls {
     pub ca_pem: Option<String>,
     /// PEM files of the client certificate and its key, for accounts with `REQUIRE X509`.
     pub certificate: Option<(PathBuf, PathBuf)>,
+    /// What to do if the server's certificate is rejected.
+    pub advice: Option<String>,
 }
 
 impl ClientTls {
@@ -60,6 +63,19 @@ impl ClientTls {
             ca_file: authority,
             ca_pem: None,
             certificate: None,
+            advice: None,
+        }
+    }
+
+    /// Creates the settings for a standby's source. `value` returns the entries of its Secret.
+    pub fn for_source<'a>(source: &SourceSpec, value: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let pinned = value(PINNED_MODE_KEY);
+        let mode = source.tls.effective_mode(pinned);
+        let secret = &source.secret_name;
+        Self {
+            ca_pem: value(CA_KEY).filter(|_| mode.verifies()).map(str::to_owned),
+            advice: pinned.map(|_| format!("it does not match the CA that was pinned at the first contact. If you expect that, remove {CA_KEY} from the Secret {secret}")),
+            ..Self::new(mode, None)
         }
     }
 }
@@ -80,6 +96,13 @@ impl ReplicationTls {
         Self {
             channel,
             replaces_equal_checks: true,
+        }
+    }
+
+    pub(crate) fn for_source(&self, source: &ReplicationSource) -> Self {
+        Self {
+            channel: self.channel.for_source(&source.host, source.port),
+            ..*self
         }
     }
 }

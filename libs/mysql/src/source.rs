@@ -4,8 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bloodraven_ports::{CredentialsError, GroupAccess, SecretAge, ServerAddress, SourceError, SourceRead};
+use bloodraven_ports::{
+    CredentialsError, GroupAccess, GroupSecrets, SecretAge, ServerAddress, SourceError, SourceRead,
+};
 use bloodraven_types::source::{SourceObservation, SourceSpec};
+use bloodraven_types::tls::{CA_KEY, TlsMode};
 use bloodraven_types::{GroupKey, SiteName};
 use tokio::time::{Instant, timeout};
 
@@ -14,6 +17,7 @@ use crate::connector::{ConnectError, Connector};
 use crate::error_text::error_text;
 use crate::login::{self, LoginAttempt};
 use crate::options::{ClientTls, MysqlOptions};
+use crate::pinning::{Pin, PinError};
 use crate::rows::{ResultSets, RowParseError, column, display_column, only_row, parse_column, rows};
 use crate::statement::quoted;
 use crate::version;
@@ -28,9 +32,42 @@ const STATE_QUERY: &str = "SELECT @@server_uuid AS server_uuid, VERSION() AS ver
      REGEXP_REPLACE(@@GLOBAL.gtid_owned, '#[0-9]+', '') AS gtid_owned; \
      SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_purged AS gtid_purged; SHOW REPLICA STATUS; SHOW REPLICAS";
 
-/// The last session with each group's source.
+/// The first and the longest pause after a failed handshake. MySQL blocks an address after 100 of them in a row, however far apart.
+const HANDSHAKE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
+
+/// The last session with each group's source, or its last failed handshake.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SourceSessions(Arc<Mutex<HashMap<GroupKey, Session>>>);
+pub(crate) struct SourceSessions {
+    open: Arc<Mutex<HashMap<GroupKey, Session>>>,
+    failed: Arc<Mutex<HashMap<GroupKey, FailedHandshake>>>,
+}
+
+#[derive(Clone, Debug)]
+struct FailedHandshake {
+    /// The settings and the CA. Other ones are tried at once.
+    tried: (SourceSpec, Option<String>),
+    problem: String,
+    at: Instant,
+    pause: Duration,
+}
+
+enum LoginError {
+    /// The source counts this attempt against our address.
+    Handshake(String),
+    Other(SourceError),
+}
+
+impl From<SourceError> for LoginError {
+    fn from(error: SourceError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<CredentialsError> for LoginError {
+    fn from(error: CredentialsError) -> Self {
+        SourceError::LoginRejected(error.to_string()).into()
+    }
+}
 
 #[derive(Debug)]
 struct Session {
@@ -40,19 +77,49 @@ struct Session {
 }
 
 impl Connector {
-    /// Returns a connector for the source, whose two accounts are the one in its Secret.
-    pub(crate) async fn for_source(&self, source: &SourceSpec, age: SecretAge) -> Result<Self, CredentialsError> {
-        let group = self.address.group.as_deref();
-        let (group, secrets) = group
-            .zip(self.options.group_secrets.as_ref())
+    fn secrets(&self, source: &SourceSpec) -> Result<(&GroupKey, &dyn GroupSecrets), CredentialsError> {
+        let group = self.address.group.as_deref().map(|group| &group.key);
+        group
+            .zip(self.options.group_secrets.as_deref())
             .ok_or_else(|| CredentialsError {
                 secret: source.secret_name.clone(),
                 detail: "this component reads no Secrets".to_owned(),
-            })?;
-        let secret = secrets.read(&group.key, &source.secret_name, age).await?;
-        let mut tls = ClientTls::new(source.tls.mode, None);
+            })
+    }
+
+    /// The CA in the source's Secret.
+    async fn source_authority(&self, source: &SourceSpec, age: SecretAge) -> Result<Option<String>, CredentialsError> {
+        let (group, secrets) = self.secrets(source)?;
+        let secret = secrets.read(group, &source.secret_name, age).await?;
+        Ok(secret.expose(CA_KEY).ok().map(str::to_owned))
+    }
+
+    /// Stores the CA of the source, which is at this connector's address.
+    async fn pin_source(&self, source: &SourceSpec) -> Result<(), LoginError> {
+        let allowed = self.parse_allowed_host(&source.host);
+        allowed.map_err(|error| SourceError::Unsuitable(error.to_string()))?;
+        let pin = Pin::find(&self.address, &source.host, self.options.connect_timeout).await;
+        let pin = pin.map_err(|error| match error {
+            PinError::Unreachable { .. } => SourceError::Unreachable(error.to_string()).into(),
+            PinError::Unverifiable(_) => LoginError::Handshake(format!(
+                "{error}; add its CA to the Secret {} as {CA_KEY}, or set spec.source.tls.mode",
+                source.secret_name
+            )),
+        })?;
+        let (group, secrets) = self.secrets(source)?;
+        let stored = secrets.pin(group, &source.secret_name, &pin.authority, pin.mode).await;
+        stored.map_err(|error| LoginError::Handshake(error.to_string()))?;
+        tracing::info!(%group, secret = source.secret_name, mode = %pin.mode, "pinned the CA of the source");
+        Ok(())
+    }
+
+    /// Returns a connector for the source, whose two accounts are the one in its Secret.
+    pub(crate) async fn for_source(&self, source: &SourceSpec, age: SecretAge) -> Result<Self, CredentialsError> {
+        let (group, secrets) = self.secrets(source)?;
+        let secret = secrets.read(group, &source.secret_name, age).await?;
+        let tls = ClientTls::for_source(source, |key| secret.expose(key).ok());
         if tls.mode.verifies() {
-            tls.ca_pem = Some(secret.expose("ca.crt")?.to_owned());
+            secret.expose(CA_KEY)?;
         }
         let (user, password) = (secret.expose("username")?, secret.expose("password")?);
         let options = MysqlOptions {
@@ -111,7 +178,7 @@ impl SourceSessions {
             self.sessions().insert(group.key.clone(), session);
             return Ok(seen);
         }
-        let mut connection = connect(&own, source).await?;
+        let mut connection = self.connect(&own, &group.key, source).await?;
         let seen = observe(&mut connection).await?;
         let (source, opened_at) = (source.clone(), Instant::now());
         self.sessions().insert(
@@ -125,31 +192,70 @@ impl SourceSessions {
         Ok(seen)
     }
 
+    /// Logs in, unless the same handshake has just failed.
+    async fn connect(&self, own: &Connector, group: &GroupKey, source: &SourceSpec) -> Result<Connection, SourceError> {
+        let failures = || self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let settings = async || {
+            (
+                source.clone(),
+                own.source_authority(source, SecretAge::Recent).await.ok().flatten(),
+            )
+        };
+        let mut last = failures().get(group).cloned();
+        if last.is_some() {
+            let now = settings().await;
+            last.take_if(|last| last.tried != now);
+        }
+        if let Some(last) = last.as_ref().filter(|last| last.at.elapsed() < last.pause) {
+            return Err(SourceError::LoginRejected(last.problem.clone()));
+        }
+        match log_in(own, source).await {
+            Ok(connection) => {
+                failures().remove(group);
+                Ok(connection)
+            }
+            Err(LoginError::Other(error)) => Err(error),
+            Err(LoginError::Handshake(problem)) => {
+                let pause = last.map_or(HANDSHAKE_PAUSES.0, |last| (last.pause * 2).min(HANDSHAKE_PAUSES.1));
+                let failed = FailedHandshake {
+                    tried: settings().await,
+                    problem: problem.clone(),
+                    at: Instant::now(),
+                    pause,
+                };
+                failures().insert(group.clone(), failed);
+                Err(SourceError::LoginRejected(problem))
+            }
+        }
+    }
+
     /// The sessions that are young enough to be used.
     fn sessions(&self) -> MutexGuard<'_, HashMap<GroupKey, Session>> {
-        let mut sessions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         sessions.retain(|_, session| session.opened_at.elapsed() < MAX_SESSION_AGE);
         sessions
     }
 }
 
-/// Logs in. The Secret is read again only after a failure, because a cutover must not wait for the API server.
-async fn connect(own: &Connector, source: &SourceSpec) -> Result<Connection, SourceError> {
-    let log_in = async |age| {
-        let connector = own.for_source(source, age).await;
-        let connector = connector.map_err(|error| SourceError::LoginRejected(error.to_string()))?;
-        connector
-            .connect(connector.deadline())
-            .await
-            .map_err(|error| login_error(&connector.options, error))
+/// The Secret is read again only after a failure, because a cutover must not wait for the API server.
+async fn log_in(own: &Connector, source: &SourceSpec) -> Result<Connection, LoginError> {
+    let attempt = async |age| {
+        if source.tls.mode.is_none() && own.source_authority(source, age).await?.is_none() {
+            own.pin_source(source).await?;
+        }
+        let connector = own.for_source(source, age).await?;
+        let connected = connector.connect(connector.deadline()).await;
+        connected.map_err(|error| login_error(&connector.options, error))
     };
-    match log_in(SecretAge::Any).await {
-        Err(SourceError::LoginRejected(_)) => log_in(SecretAge::Recent).await,
+    match attempt(SecretAge::Any).await {
+        Err(LoginError::Other(SourceError::LoginRejected(_)) | LoginError::Handshake(_)) => {
+            attempt(SecretAge::Recent).await
+        }
         connected => connected,
     }
 }
 
-fn login_error(options: &MysqlOptions, error: ConnectError) -> SourceError {
+fn login_error(options: &MysqlOptions, error: ConnectError) -> LoginError {
     /// The server has too many connections, is shutting down, or is in offline mode.
     const UNAVAILABLE: [u16; 4] = [1040, 1053, 1203, 3032];
     match error {
@@ -158,12 +264,12 @@ fn login_error(options: &MysqlOptions, error: ConnectError) -> SourceError {
             ..
         } if !UNAVAILABLE.contains(&refusal.code) => {
             let attempt = LoginAttempt::new(&options.user, &options.tls, Some("spec.source.tls"));
-            SourceError::LoginRejected(login::explain(&refusal, &attempt))
+            SourceError::LoginRejected(login::explain(&refusal, &attempt)).into()
         }
-        ConnectError::Host(error) => SourceError::Unsuitable(error.to_string()),
-        error if crate::group_access::is_certificate_rejected(&error) => SourceError::LoginRejected(error.to_string()),
+        ConnectError::Host(error) => SourceError::Unsuitable(error.to_string()).into(),
+        error if crate::group_access::is_certificate_rejected(&error) => LoginError::Handshake(error.to_string()),
         ConnectError::Credentials(_) | ConnectError::Timeout { .. } | ConnectError::Client { .. } => {
-            SourceError::Unreachable(error.to_string())
+            SourceError::Unreachable(error.to_string()).into()
         }
     }
 }
@@ -254,8 +360,7 @@ async fn read_details(
 }
 
 /// The statement that points a stopped receiver at the source, without an account.
-pub(crate) fn change_source_statement(source: &SourceSpec, auto_position: bool) -> String {
-    let authority = source.tls.ca_file.as_deref().filter(|_| source.tls.mode.verifies());
+pub(crate) fn change_source_statement(source: &SourceSpec, mode: TlsMode, auto_position: bool) -> String {
     format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST={}, SOURCE_PORT={}, SOURCE_USER='', SOURCE_PASSWORD='', {}GET_SOURCE_PUBLIC_KEY=1, \
          SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=1, SOURCE_HEARTBEAT_PERIOD=0.5, SOURCE_SSL={}, SOURCE_SSL_VERIFY_SERVER_CERT={}, \
@@ -263,8 +368,8 @@ pub(crate) fn change_source_statement(source: &SourceSpec, auto_position: bool) 
         quoted(source.host.trim_matches(['[', ']'])),
         source.port,
         if auto_position { "SOURCE_AUTO_POSITION=1, " } else { "" },
-        u8::from(source.tls.mode != bloodraven_types::tls::TlsMode::Disabled),
-        u8::from(source.tls.mode == bloodraven_types::tls::TlsMode::VerifyIdentity),
-        quoted(authority.unwrap_or_default()),
+        u8::from(mode != TlsMode::Disabled),
+        u8::from(mode == TlsMode::VerifyIdentity),
+        quoted(source.tls.authority().unwrap_or_default()),
     )
 }

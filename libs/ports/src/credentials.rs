@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bloodraven_types::group::CredentialsSpec;
+use bloodraven_types::tls::TlsMode;
 use bloodraven_types::{Group, GroupKey};
 use futures::future::BoxFuture;
 use secrecy::{ExposeSecret as _, SecretString};
@@ -29,7 +30,7 @@ impl From<&Group> for GroupAccess {
 
 /// A Secret in `spec.credentials` cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot use Secret {secret} from spec.credentials: {detail}")]
+#[error("cannot use Secret {secret}: {detail}")]
 pub struct CredentialsError {
     /// The Secret's name.
     pub secret: String,
@@ -78,4 +79,13 @@ pub trait GroupSecrets: fmt::Debug + Send + Sync {
         name: &'a str,
         age: SecretAge,
     ) -> BoxFuture<'a, Result<Arc<GroupSecret>, CredentialsError>>;
+
+    /// Stores a CA and the mode that it allows in such a Secret, unless that has a CA. The next read returns the result.
+    fn pin<'a>(
+        &'a self,
+        group: &'a GroupKey,
+        name: &'a str,
+        authority: &'a str,
+        mode: TlsMode,
+    ) -> BoxFuture<'a, Result<(), CredentialsError>>;
 }

@@ -74,9 +74,9 @@ pub trait Database: Clone + Send + Sync + 'static {
         read: SourceRead,
     ) -> impl Future<Output = Result<SourceObservation, SourceError>> + Send;
 
-    /// The configured TLS settings for a server that has no replication source yet (X-TLS-01).
-    fn configured_tls(&self) -> ChannelTls {
-        ChannelTls::default()
+    /// The configured TLS settings for a server that begins to replicate from this client address (X-TLS-01).
+    fn configured_tls(&self, _source: &ServerAddress) -> impl Future<Output = ChannelTls> + Send {
+        std::future::ready(ChannelTls::default())
     }
 }
 

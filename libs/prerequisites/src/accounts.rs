@@ -229,12 +229,19 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Ac
         return missing_password_need(view, finding, login.role);
     }
     let grants = login.role.required_grants(view, site, server);
+    // Only with this Secret are the controllers known to use TLS.
+    let is_verified = (view.survey.group.spec.credentials.as_ref()).is_some_and(|own| own.mysql_ca_secret.is_some());
+    let requires_tls = is_verified && login.role != Role::Sidecar;
     let statements = accounts.iter().flat_map(|account| {
         let create = Sql::new(format!(
             "CREATE USER IF NOT EXISTS {account} IDENTIFIED WITH caching_sha2_password BY "
         ))
         .password(login.role)
-        .then(" PASSWORD EXPIRE NEVER");
+        .then(if requires_tls {
+            " REQUIRE SSL PASSWORD EXPIRE NEVER"
+        } else {
+            " PASSWORD EXPIRE NEVER"
+        });
         let grants = grants
             .iter()
             .map(move |(schema, privileges)| grant_statement(schema, privileges, account));

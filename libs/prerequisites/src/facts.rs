@@ -9,6 +9,8 @@ pub use bloodraven_types::inspection::query::{Row, Table};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
 use bloodraven_types::sql::{KILL_ROLE, quoted};
 
+use crate::role::{AccountSpec, Role};
+
 /// The facts of one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Server {
@@ -49,6 +51,10 @@ pub struct Server {
     /// The list of other accounts than `root` and Bloodraven's that can log in over the network, and that `read_only` and
     /// `offline_mode` do not stop.
     pub privileged_accounts: Option<String>,
+    /// The list of the accounts of the controllers, the replicas, the proxy and `verify` that can log in over the network without TLS.
+    pub unencrypted_accounts: Option<String>,
+    /// The list of grants on a database whose name, as a pattern, also matches others.
+    pub wildcard_grants: Option<String>,
     /// The groups whose mark is on any of the server's accounts.
     pub group_marks: BTreeSet<String>,
     /// Whether a tablespace is encrypted.
@@ -121,9 +127,20 @@ pub enum FactsError {
     },
 }
 
-/// The queries that collect the facts beyond a server's settings, as one multi-statement text. `users` selects the accounts.
-pub fn fact_queries(users: &[&str]) -> String {
+/// The queries that collect the facts beyond a server's settings, as one multi-statement text.
+pub fn fact_queries(accounts: &[AccountSpec]) -> String {
+    let users: Vec<&str> = accounts.iter().map(|login| login.user.as_str()).collect();
     let names = users.iter().map(|user| quoted(user)).collect::<Vec<_>>().join(", ");
+    // A sidecar's connection stays on its host.
+    let remote = accounts
+        .iter()
+        .filter(|login| login.role != Role::Sidecar)
+        .map(|login| login.user.as_str());
+    let remote = remote
+        .chain(["bloodraven_proxy", "bloodraven_verify"])
+        .map(quoted)
+        .collect::<Vec<_>>()
+        .join(", ");
     // A grantee is written as `'user'@'host'`.
     let grantees: Vec<String> = users
         .iter()
@@ -159,7 +176,12 @@ pub fn fact_queries(users: &[&str]) -> String {
          AND user NOT IN ('root', {names}) AND host NOT IN ('localhost', '127.0.0.1', '::1') AND (super_priv = 'Y' \
          OR (user, host) IN (WITH RECURSIVE holders AS (SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN' \
          UNION SELECT to_user, to_host FROM mysql.role_edges JOIN holders ON (user, host) = (from_user, from_host)) \
-         SELECT user, host FROM holders))) AS privileged"),
+         SELECT user, host FROM holders))) AS privileged, \
+         (SELECT GROUP_CONCAT(QUOTE(user), '@', QUOTE(host) ORDER BY user, host SEPARATOR ', ') FROM mysql.user WHERE user IN ({remote}) \
+         AND ssl_type = '' AND host NOT IN ('localhost', '127.0.0.1', '::1') AND NOT @@GLOBAL.require_secure_transport) AS unencrypted, \
+         (SELECT GROUP_CONCAT(user, '@', host, ' on ', db ORDER BY user, host, db SEPARATOR ', ') FROM mysql.db WHERE INSTR(db, '_') \
+         AND db IN (SELECT schema_name FROM information_schema.schemata) AND db <> 'performance_schema' \
+         AND NOT @@GLOBAL.partial_revokes) AS wildcards"),
         "SELECT status AS status, event_definition AS body FROM information_schema.events WHERE event_schema = 'bloodraven' \
          AND event_name = 'lease_guard'"
             .to_owned(),
@@ -226,6 +248,8 @@ impl Server {
             has_data: column_text(state, "has_data") == "1",
             enabled_events: state.get("events").cloned().flatten(),
             privileged_accounts: state.get("privileged").cloned().flatten(),
+            unencrypted_accounts: state.get("unencrypted").cloned().flatten(),
+            wildcard_grants: state.get("wildcards").cloned().flatten(),
             group_marks: users.iter().filter_map(|row| row.get("mark")?.clone()).collect(),
             guard: guard.first().map(|row| Guard {
                 enabled: column_text(row, "status") == "ENABLED",

@@ -21,6 +21,7 @@ mod finding;
 mod group;
 mod gtid;
 mod guard;
+mod hardening;
 mod identity;
 mod mark;
 mod plan;
@@ -44,6 +45,7 @@ pub use group::{
     LookupError, Objects, Pods, check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon,
 };
 pub use guard::statements as guard_statements;
+pub use hardening::{Exposure, check_account_hardening, check_exposure};
 pub use plan::{Action, Need, Stage, Step, steps};
 pub use product::{PRODUCT_QUERY, unsupported_reason};
 pub use role::{AccountSpec, Role};

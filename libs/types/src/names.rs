@@ -19,6 +19,10 @@ pub const CONTROLLER_CERTIFICATE: &str = "controller.bloodraven";
 
 /// The label that lets one group use a Secret in `spec.credentials`. Its value is the group's name.
 pub const CREDENTIALS_LABEL: &str = "bloodraven.shipstream.io/credentials-for";
+/// The key of the caches' Secret with the applications' password.
+pub const CACHE_APP_PASSWORD_KEY: &str = "app-password";
+/// The caches' user for applications.
+pub const CACHE_APP_USER: &str = "bloodraven-app";
 
 /// The attribute of the controllers' MySQL account that marks a server as a group's. Its value is `namespace/name`.
 /// Unlike a table, it needs no privilege to read, and its absence is not an error.

@@ -11,6 +11,15 @@ pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 /// The label of a pod's group.
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 
+/// Where a site's pod runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Placement {
+    /// The node's name.
+    pub node: String,
+    /// The node's zone, if it has that label.
+    pub zone: Option<String>,
+}
+
 /// Whether a pod in the group's namespace with these labels runs the site's MySQL server.
 pub fn is_mysql_pod(group: &Group, site: &SiteSpec, labels: &BTreeMap<String, String>) -> bool {
     is_selected(group, site, "mysql", &site.pod_selector, labels)

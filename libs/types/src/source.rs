@@ -23,7 +23,7 @@ pub struct SourceSpec {
     #[serde(default = "default_port")]
     #[schemars(range(min = 1))]
     pub port: u16,
-    /// The Secret with the keys `username` and `password` of an account on the source, and `ca.crt` if `tls.mode` verifies. It
+    /// The Secret with the keys `username` and `password` of an account on the source, and the source's CA in `ca.crt`. It
     /// needs the label `bloodraven.shipstream.io/credentials-for=<group>`.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
@@ -67,27 +67,28 @@ impl SourceSpec {
 }
 
 /// TLS settings for the connections to a source.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceTls {
-    /// The required level of encryption and verification.
-    #[serde(default = "default_tls_mode")]
-    pub mode: TlsMode,
-    /// The path at which every server has the Secret's `ca.crt`, for the two modes that verify.
+    /// The required level of encryption and verification. By default the source is verified against the Secret's `ca.crt`.
+    /// If that key is missing, the controllers store there the CA that they find at the first contact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<TlsMode>,
+    /// The path at which every server has the Secret's `ca.crt`. Default: `/etc/bloodraven/source-ca/ca.crt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<String>,
 }
 
-const fn default_tls_mode() -> TlsMode {
-    TlsMode::Required
-}
+impl SourceTls {
+    /// The mode in effect, given the value of the Secret's key [`PINNED_MODE_KEY`](crate::tls::PINNED_MODE_KEY).
+    pub fn effective_mode(&self, pinned: Option<&str>) -> TlsMode {
+        self.mode.unwrap_or_else(|| TlsMode::of_pin(pinned))
+    }
 
-impl Default for SourceTls {
-    fn default() -> Self {
-        Self {
-            mode: default_tls_mode(),
-            ca_file: None,
-        }
+    /// The file with which a server verifies the source, unless the mode verifies nothing.
+    pub fn authority(&self) -> Option<&str> {
+        let file = self.ca_file.as_deref().unwrap_or("/etc/bloodraven/source-ca/ca.crt");
+        self.mode.is_none_or(TlsMode::verifies).then_some(file)
     }
 }
 

@@ -5,6 +5,22 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The key of a Secret that has CA certificates.
+pub const CA_KEY: &str = "ca.crt";
+/// The key that marks those certificates as pinned at the first contact. Its value is the mode that they allow.
+pub const PINNED_MODE_KEY: &str = "pinned-mode";
+/// The key with the directory in which every server has the files of a Secret of pinned CAs.
+pub const PINS_DIRECTORY_KEY: &str = "directory-on-servers";
+/// In the path of a CA file, stands for the [`pin_key`] of the replication source.
+pub const SOURCE_PIN: &str = "{source}";
+
+/// The key of one server's pinned CA. Replicas need a file for each source, because the CAs that MySQL generates all have the
+/// same subject, and OpenSSL tries only the first of those in a file.
+pub fn pin_key(host: &str, port: u16) -> String {
+    let host = host.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.', "-");
+    format!("{host}_{port}.crt")
+}
+
 /// The TLS mode, from least to most strict. The names match the MySQL client's `--ssl-mode`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -21,6 +37,15 @@ pub enum TlsMode {
 }
 
 impl TlsMode {
+    /// The mode for a CA in a Secret, given the value of [`PINNED_MODE_KEY`].
+    pub fn of_pin(value: Option<&str>) -> Self {
+        if value == Some(Self::VerifyIdentity.as_str()) {
+            Self::VerifyIdentity
+        } else {
+            Self::VerifyCa
+        }
+    }
+
     /// The value used in configuration and messages.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -57,6 +82,18 @@ pub struct ChannelTls {
     /// The client certificate, for an account that requires one (`REQUIRE X509`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<ChannelCertificate>,
+}
+
+impl ChannelTls {
+    /// Replaces [`SOURCE_PIN`].
+    #[must_use]
+    pub fn for_source(&self, host: &str, port: u16) -> Self {
+        let authority = self.authority.as_ref();
+        Self {
+            authority: authority.map(|file| file.replace(SOURCE_PIN, &pin_key(host, port))),
+            ..self.clone()
+        }
+    }
 }
 
 /// A replica's client certificate.

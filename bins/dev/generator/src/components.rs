@@ -317,11 +317,7 @@ mod tests {
     #[test]
     fn handwritten_files_name_every_controller() {
         let workspace = Workspace::find().unwrap();
-        for file in [
-            "compose/compose.yaml",
-            "k8s/argocd/applications.yaml",
-            "k8s/charts/bloodraven/values.yaml",
-        ] {
+        for file in ["compose/compose.yaml", "k8s/charts/bloodraven/values.yaml"] {
             let text = std::fs::read_to_string(workspace.path(file)).unwrap();
             let words: Vec<&str> = text.split(|c: char| !c.is_alphanumeric() && c != '-').collect();
             for controller in CONTROLLERS {

@@ -1,6 +1,7 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
 use bloodraven_failover::fitness::{self, code};
+use bloodraven_failover::status::spread;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, Timestamp, plugin};
@@ -96,10 +97,13 @@ fn header(seen: &GroupSnapshot, verdict: &Verdict, now: Timestamp) -> Vec<(&'sta
         ("Status", verdict.health.to_string()),
         ("Failover", verdict.failover.to_string()),
         ("Durability", describe_durability(group)),
+    ];
+    rows.extend(spread::shortfall(group).map(|condition| ("Placement", condition.message.clone())));
+    rows.extend([
         ("Group", name),
         ("Active site", or_placeholder(group.status.active_site.as_ref())),
         ("Last failover", or_placeholder(last)),
-    ];
+    ]);
     rows.extend(crate::standby::describe_source(group).map(|source| ("Source", source)));
     rows.extend(dns(group).map(|record| ("DNS", record)));
     rows.extend(key_rows(group));

@@ -112,7 +112,8 @@ pub(crate) struct Access {
     /// the cluster and unreachable from this machine, a port that is forwarded to the site's pod.
     #[arg(long, value_name = "SITE=HOST:PORT", value_parser = parse_key_value)]
     pub(crate) address: Vec<(String, String)>,
-    /// TLS mode, as in the mysql client. Default: verify-ca with --ssl-ca, otherwise required.
+    /// TLS mode, as in the mysql client. Default: verify each server with --ssl-ca, the group's CA, or the CA that is pinned
+    /// at the first contact.
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) ssl_mode: Option<SslMode>,
     /// CA certificates (PEM) for verifying the server certificates.
@@ -120,17 +121,21 @@ pub(crate) struct Access {
     #[arg(required_if_eq_any([("ssl_mode", "verify-ca"), ("ssl_mode", "verify_ca")]))]
     #[arg(required_if_eq_any([("ssl_mode", "verify-identity"), ("ssl_mode", "verify_identity")]))]
     pub(crate) ssl_ca: Option<PathBuf>,
+    /// Set for a command that promises to change nothing.
+    #[arg(skip)]
+    pub(crate) stores_no_pins: bool,
 }
 
 impl Access {
-    /// The effective TLS settings.
-    pub(crate) fn tls(&self) -> ClientTls {
-        match (self.ssl_mode, self.ssl_ca.clone()) {
+    /// The TLS settings, if an option chooses them.
+    pub(crate) fn tls(&self) -> Option<ClientTls> {
+        Some(match (self.ssl_mode, self.ssl_ca.clone()) {
+            (None, None) => return None,
             (Some(SslMode::Disabled), _) => ClientTls::new(TlsMode::Disabled, None),
-            (Some(SslMode::Required), _) | (None, None) => ClientTls::new(TlsMode::Required, None),
+            (Some(SslMode::Required), _) => ClientTls::new(TlsMode::Required, None),
             (Some(SslMode::VerifyCa) | None, file) => ClientTls::new(TlsMode::VerifyCa, file),
             (Some(SslMode::VerifyIdentity), file) => ClientTls::new(TlsMode::VerifyIdentity, file),
-        }
+        })
     }
 }
 

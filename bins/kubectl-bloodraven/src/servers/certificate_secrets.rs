@@ -9,14 +9,14 @@ use crate::api::Server;
 use crate::pods::{self, Pod};
 
 /// The location of a certificate Secret, and the Secret if it exists.
-pub(super) struct SecretLocation {
+pub(crate) struct SecretLocation {
     pub(super) namespace: String,
     pub(super) name: String,
-    pub(super) stored: Option<Secret>,
+    pub(crate) stored: Option<Secret>,
 }
 
 impl SecretLocation {
-    pub(super) async fn read(server: &Server, namespace: &str, name: &str) -> anyhow::Result<Self> {
+    pub(crate) async fn read(server: &Server, namespace: &str, name: &str) -> anyhow::Result<Self> {
         let api: Api<Secret> = Api::namespaced(server.client(), namespace);
         let stored = api.get_opt(name).await;
         Ok(Self {
@@ -26,7 +26,7 @@ impl SecretLocation {
         })
     }
 
-    pub(super) fn full_name(&self) -> String {
+    pub(crate) fn full_name(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
     }
 
@@ -53,7 +53,7 @@ impl SecretLocation {
 }
 
 /// An entry of a Secret, as text.
-pub(super) fn entry(secret: &Secret, key: &str) -> Option<String> {
+pub(crate) fn entry(secret: &Secret, key: &str) -> Option<String> {
     let bytes = secret.data.as_ref()?.get(key)?;
     String::from_utf8(bytes.0.clone()).ok()
 }

@@ -5,7 +5,7 @@
 //! existing Secrets ─► check and sign ─► print the objects ─► write them
 //! ```
 
-mod signing;
+pub(crate) mod signing;
 
 use std::collections::BTreeMap;
 

@@ -17,13 +17,18 @@ pub(crate) struct Target {
     pub(super) address: ServerAddress,
     /// The host name that the server's certificate must be valid for.
     pub(super) certificate_host: String,
-    pub(super) options: MysqlOptions,
+    /// The error if the server cannot be verified.
+    pub(super) options: Result<MysqlOptions, String>,
 }
 
 impl Target {
     /// Opens a session. Dropping the session closes it, even during a statement.
     pub(crate) async fn connect(&self) -> Result<Administrator, AdministratorError> {
-        Administrator::connect(&self.options, &self.address, Some(&self.certificate_host)).await
+        let options = self
+            .options
+            .as_ref()
+            .map_err(|problem| AdministratorError::Unreachable(problem.clone()))?;
+        Administrator::connect(options, &self.address, Some(&self.certificate_host)).await
     }
 }
 
@@ -40,7 +45,7 @@ impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.code {
             Some(code) => write!(f, "MySQL error {code}: {}", self.detail),
-            None => write!(f, "no response: {}", self.detail),
+            None => f.write_str(&self.detail),
         }
     }
 }

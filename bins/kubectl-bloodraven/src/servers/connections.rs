@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use bloodraven_mysql::{AdministratorError, MysqlOptions};
-use bloodraven_ports::{Password, ServerAddress};
+use bloodraven_ports::Password;
 use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
 };
@@ -63,7 +63,7 @@ pub(crate) async fn connect_to_sites(
     };
     for site in &group.spec.sites {
         let route = routes.get(&site.name).context("a site has no route")?;
-        let target = target(site, route, access, login);
+        let target = target(site, route, login);
         match sites.client.connect(&target).await {
             Ok(()) => sites.reached.push(site.name.clone()),
             Err(refusal) => sites
@@ -72,7 +72,7 @@ pub(crate) async fn connect_to_sites(
         }
     }
     sites.routes = routes;
-    sites.try_accounts(group, access, known).await?;
+    sites.try_accounts(group, known).await?;
     sites.refresh_facts(group, known).await?;
     Ok(sites)
 }
@@ -97,30 +97,24 @@ fn unreadable_site_finding(group: &Group, site: &SiteName, route: &Route, refusa
 }
 
 /// The connection settings for a site. The certificate is verified against the site's own host, whatever the route.
-pub(crate) fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) -> Target {
+pub(crate) fn target(site: &SiteSpec, route: &Route, login: &Credentials) -> Target {
     let password = Password::from(login.password.clone());
     Target {
-        address: ServerAddress {
-            site: site.name.clone(),
-            host: route.host.clone(),
-            port: route.port,
-            group: None,
-        },
+        address: route.address(site),
         certificate_host: site.host.clone(),
-        options: MysqlOptions {
+        options: route.tls.clone().map(|tls| MysqlOptions {
             connect_timeout: CONNECT_TIMEOUT,
             program_name: "kubectl-bloodraven".to_owned(),
-            tls: access.tls(),
+            tls,
             ..MysqlOptions::new(&login.user, password.clone(), &login.user, password)
-        },
+        }),
     }
 }
 
 impl Sites {
     /// Reads the facts of every connected server again.
     pub(crate) async fn refresh_facts(&mut self, group: &Group, known: &KnownAccounts) -> anyhow::Result<()> {
-        let users: Vec<&str> = known.accounts.iter().map(|login| login.user.as_str()).collect();
-        let questions = fact_queries(&users);
+        let questions = fact_queries(&known.accounts);
         let started = Instant::now();
         self.facts.clear();
         for site in &self.reached {
@@ -154,12 +148,7 @@ impl Sites {
     }
 
     /// Logs in to each site with each account whose password is known, as the account's users would.
-    pub(crate) async fn try_accounts(
-        &mut self,
-        group: &Group,
-        access: &Access,
-        known: &KnownAccounts,
-    ) -> anyhow::Result<()> {
+    pub(crate) async fn try_accounts(&mut self, group: &Group, known: &KnownAccounts) -> anyhow::Result<()> {
         self.refused.clear();
         let sites = group.spec.sites.iter().filter(|site| self.reached.contains(&site.name));
         for site in sites {
@@ -172,7 +161,7 @@ impl Sites {
                     user: login.user.clone(),
                     password: password.clone(),
                 };
-                match target(site, route, access, &credentials).connect().await {
+                match target(site, route, &credentials).connect().await {
                     Ok(session) => session.close().await,
                     Err(AdministratorError::Refused {
                         code: ACCESS_DENIED,
@@ -196,24 +185,18 @@ pub(crate) fn value(answer: &[Table], name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
-
     use super::*;
-    use crate::args::{Arguments, Verb};
 
     /// A connection through another address still verifies the certificate against the site's own host.
     #[test]
     fn the_certificate_is_verified_against_the_site_host() {
-        let Verb::Doctor(options) = Arguments::parse_from(["kubectl-bloodraven", "doctor", "orders"]).verb else {
-            panic!("another verb")
-        };
         let login = Credentials {
             user: "root".to_owned(),
             password: "password".into(),
         };
         let group = crate::fixture::Fixture::idle().group();
         let site = &group.spec.sites[0];
-        let target = target(site, &Route::direct("127.0.0.1", 40_000), &options.access, &login);
+        let target = target(site, &Route::direct("127.0.0.1", 40_000), &login);
         assert_eq!(
             (target.address.host.as_str(), target.address.port),
             ("127.0.0.1", 40_000)

@@ -1,12 +1,12 @@
 //! Access to the group's MySQL servers with an administrator's credentials.
 //!
 //! ```text
-//! args ─► passwords ─► route (locate, forward) ─► connections (one per site) ─► facts ─► plan ─► execute
+//! args ─► passwords ─► route (locate, forward, pins) ─► connections (one per site) ─► facts ─► plan ─► execute
 //! ```
 
 pub(crate) mod args;
 mod ca;
-mod certificate_secrets;
+pub(crate) mod certificate_secrets;
 pub(crate) mod certificates;
 pub(crate) mod client;
 pub(crate) mod connections;
@@ -15,6 +15,7 @@ pub(crate) mod execute;
 mod forward;
 mod locate;
 pub(crate) mod passwords;
+pub(crate) mod pins;
 pub(crate) mod restarts;
 pub(crate) mod route;
 mod trust;

@@ -74,7 +74,7 @@ pub(crate) async fn administrator_credentials(
 ) -> anyhow::Result<Option<Administrator>> {
     let destinations = list_destinations(group, access);
     if access.user.is_some() || access.secret.is_some() {
-        let protection = match (access.tls().mode, &access.ssl_ca) {
+        let protection = match (access.tls().map_or(TlsMode::VerifyCa, |tls| tls.mode), &access.ssl_ca) {
             (TlsMode::Disabled, _) => "WITHOUT TLS",
             (TlsMode::Required, None) => "WITHOUT verifying their certificates (see --ssl-ca)",
             (TlsMode::Required, Some(_)) => {

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use bloodraven_mysql::ClientTls;
+use bloodraven_ports::ServerAddress;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName};
 use futures::future::try_join_all;
@@ -13,6 +15,7 @@ use tokio::net::TcpStream;
 use super::args::Access;
 use super::forward::Forward;
 use super::locate::{locate_server, normalize_host};
+use super::pins;
 use crate::api::Server;
 
 /// How long to try a site's own address before looking for its pod.
@@ -33,6 +36,8 @@ pub(crate) struct Route {
     pub(super) port: u16,
     /// The forwarded port at this address, if there is one, or the reason why it could not be set up.
     forward: anyhow::Result<Option<Forward>>,
+    /// How to verify the server, or why that is impossible.
+    pub(super) tls: Result<ClientTls, String>,
 }
 
 impl Route {
@@ -42,7 +47,23 @@ impl Route {
             host: host.to_owned(),
             port,
             forward: Ok(None),
+            tls: Err("no CA has been chosen for the server".to_owned()),
         }
+    }
+
+    /// The address of the site's server on this route.
+    pub(super) fn address(&self, site: &SiteSpec) -> ServerAddress {
+        ServerAddress {
+            site: site.name.clone(),
+            host: self.host.clone(),
+            port: self.port,
+            group: None,
+        }
+    }
+
+    async fn with_tls(mut self, server: &Server, group: &Group, access: &Access, site: &SiteSpec) -> Self {
+        self.tls = pins::choose_tls(server, group, access, site, &self.address(site)).await;
+        self
     }
 
     /// Why port forwarding failed, if it did.
@@ -66,15 +87,34 @@ pub(crate) async fn open_routes(
     access: &Access,
 ) -> anyhow::Result<BTreeMap<SiteName, Route>> {
     check_addresses(group, access)?;
-    let routes = group.spec.sites.iter().map(|site| async move {
-        let route = open_route(server, group, access, site, Forwarding::IfUnreachable).await?;
-        anyhow::Ok((site.name.clone(), route))
-    });
-    Ok(try_join_all(routes).await?.into_iter().collect())
+    let sites = group.spec.sites.iter();
+    let found = try_join_all(
+        sites
+            .clone()
+            .map(|site| find_route(server, group, access, site, Forwarding::IfUnreachable)),
+    )
+    .await?;
+    let mut routes = BTreeMap::new();
+    // One at a time, because the sites' pins share a Secret.
+    for (site, route) in sites.zip(found) {
+        routes.insert(site.name.clone(), route.with_tls(server, group, access, site).await);
+    }
+    Ok(routes)
 }
 
 /// Chooses the route to one site.
 pub(crate) async fn open_route(
+    server: &Server,
+    group: &Group,
+    access: &Access,
+    site: &SiteSpec,
+    forwarding: Forwarding,
+) -> anyhow::Result<Route> {
+    let route = find_route(server, group, access, site, forwarding).await?;
+    Ok(route.with_tls(server, group, access, site).await)
+}
+
+async fn find_route(
     server: &Server,
     group: &Group,
     access: &Access,
@@ -144,7 +184,10 @@ async fn forward_site(server: &Server, group: &Group, site: &SiteSpec) -> Route 
         Ok(Some(forward)) => (forward.local.ip().to_string(), forward.local.port()),
         Ok(None) | Err(_) => (site.host.clone(), site.port),
     };
-    Route { host, port, forward }
+    Route {
+        forward,
+        ..Route::direct(&host, port)
+    }
 }
 
 #[cfg(test)]
@@ -172,6 +215,7 @@ mod tests {
             "orders",
             "--address",
             "iad=127.0.0.1:3307",
+            "--ssl-mode=required",
         ];
         let Verb::Doctor(options) = Arguments::parse_from(words).verb else {
             panic!("another verb")

@@ -152,7 +152,7 @@ impl Task<'_> {
         };
         let route = open_route(self.server, group, access, site, forwarding).await;
         let route = route.map_err(|error| refused(format!("{error:#}")))?;
-        let connected = target(site, &route, access, credentials).connect().await;
+        let connected = target(site, &route, credentials).connect().await;
         let mut session = connected.map_err(|error| {
             let problem = format!("cannot log in to {name}: {error}");
             match (route.forwarding_failure(), error) {

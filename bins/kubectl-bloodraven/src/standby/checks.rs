@@ -57,10 +57,12 @@ impl Source {
             let text = text.with_context(|| format!("the Secret {name} has no key {key} with text"))?;
             anyhow::Ok(text.trim_end_matches(['\r', '\n']))
         };
-        let mut tls = ClientTls::new(spec.tls.mode, None);
-        if tls.mode.verifies() {
-            tls.ca_pem = Some(value("ca.crt")?.to_owned());
-        }
+        let tls = ClientTls::for_source(spec, |key| value(key).ok());
+        ensure!(
+            tls.ca_pem.is_some() || !tls.mode.verifies(),
+            "the Secret {name} has no CA of the source in ca.crt; the controllers store one at their first contact, so see {}",
+            bloodraven_types::plugin!(group.key, "status")
+        );
         let (user, password) = (value("username")?, Password::from(value("password")?));
         let (host, port) = address.map_or_else(|| Ok((spec.host.clone(), spec.port)), parse_address)?;
         Ok(Self {

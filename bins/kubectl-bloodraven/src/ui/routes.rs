@@ -17,6 +17,7 @@ use super::state::Console;
 use super::{runbook, view};
 use crate::clock;
 use crate::feed::Groups;
+use crate::terminal::for_selected_cluster;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Path, content type and content.
@@ -97,8 +98,19 @@ fn page(console: &Console, groups: &Groups, content: Value) -> Json<Value> {
         "cluster": console.server.address(),
         "scope": console.scope,
         "problem": groups.problem,
-        "content": content,
+        "content": complete_commands(content),
     }))
+}
+
+fn complete_commands(value: Value) -> Value {
+    match value {
+        Value::String(text) => for_selected_cluster(&text).into(),
+        Value::Array(items) => items.into_iter().map(complete_commands).collect(),
+        Value::Object(fields) => (fields.into_iter())
+            .map(|(key, field)| (key, complete_commands(field)))
+            .collect(),
+        other => other,
+    }
 }
 
 async fn act(
@@ -109,7 +121,7 @@ async fn act(
     // A task of its own, so that a dry run removes its annotation even if the tab is closed.
     let task = tokio::spawn(async move { actions::perform(&console, &GroupKey::new(namespace, name), request).await });
     match task.await.map_err(anyhow::Error::from).flatten() {
-        Ok(result) => Json(result).into_response(),
-        Err(error) => (StatusCode::CONFLICT, format!("{error:#}")).into_response(),
+        Ok(result) => Json(complete_commands(result)).into_response(),
+        Err(error) => (StatusCode::CONFLICT, for_selected_cluster(&format!("{error:#}"))).into_response(),
     }
 }

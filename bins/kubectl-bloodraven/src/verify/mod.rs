@@ -59,7 +59,7 @@ pub(crate) async fn run(server: &Server, options: &Verify) -> anyhow::Result<u8>
         let route = routes.get(&site.name).context("a site has no route")?;
         let uuid = fitness::status_of(&group, &site.name).and_then(|status| status.server_uuid);
         let uuid = uuid.with_context(|| format!("the controllers have not reached site {}", site.name))?;
-        let mut session = Session::new(site.name.clone(), uuid, target(site, route, access, login));
+        let mut session = Session::new(site.name.clone(), uuid, target(site, route, login));
         let schemas = schema::list_schemas(&mut session).await;
         let schemas = schemas.map_err(|error| route.forwarding_failure().map_or(error, anyhow::Error::msg))?;
         anyhow::Ok((session, schemas))

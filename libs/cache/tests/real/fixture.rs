@@ -167,6 +167,7 @@ pub(crate) fn passwords(username: Option<&str>, password: &str) -> CachePassword
     let login = CacheCredentials {
         username: username.map(str::to_owned),
         password: SecretString::from(password),
+        app_password: None,
     };
     let passwords = CachePasswords::default();
     passwords.set(&group(), Some(login));

@@ -344,6 +344,7 @@ async fn a_cache_belongs_to_one_group() -> TestResult {
         Some(CacheCredentials {
             username: None,
             password,
+            app_password: None,
         }),
     );
     let other = RedisCache::new(CacheOptions::default(), passwords);

@@ -34,6 +34,8 @@ pub enum AdmissionInput {
     Hold(HoldEvent),
     /// All MySQL pods in the namespaces where one is terminating.
     Terminating(Vec<SitePod>),
+    /// The same for the caches' pods.
+    TerminatingCaches(Vec<SitePod>),
     /// The primaries whose sidecars announce that they are about to be stopped.
     Stopping(BTreeMap<GroupKey, SiteName>),
 }
@@ -88,6 +90,10 @@ pub async fn run_admission<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
                 if changed {
                     triggers.write_due(requests.groups()).await;
                 }
+            }
+            Some(Some(AdmissionInput::TerminatingCaches(pods))) => {
+                triggers.set_caches(pods);
+                triggers.write_due(requests.groups()).await;
             }
             Some(Some(AdmissionInput::Stopping(primaries))) => {
                 triggers.set_stopping(primaries);

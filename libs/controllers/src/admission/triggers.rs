@@ -1,4 +1,5 @@
-//! Requests a planned failover when the primary's pod is terminating, or when a scheduled failover is due.
+//! Requests a planned failover when the primary's pod is terminating, or when a scheduled failover is due. Moves the cache
+//! master away from a terminating pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use bloodraven_failover::ownership::hold::is_revoked;
 use bloodraven_failover::planned::triggers;
 use bloodraven_failover::view::primary;
 use bloodraven_ports::{Clock, GroupStore, SitePod, StoreError};
-use bloodraven_types::pods::is_mysql_pod;
+use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};
 
 /// The minimum time between two requests or failed writes for one group, so that a refused request is not repeated
@@ -24,6 +25,7 @@ pub struct Triggers<S, C> {
     stopping: Option<BTreeMap<GroupKey, SiteName>>,
     /// The pods that share a namespace with a terminating one.
     running: Vec<SitePod>,
+    terminating_caches: Vec<SitePod>,
     backoffs: BTreeMap<GroupKey, Backoff>,
 }
 
@@ -44,6 +46,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
             terminating: None,
             stopping: None,
             running: Vec::new(),
+            terminating_caches: Vec::new(),
             backoffs: BTreeMap::new(),
         }
     }
@@ -53,6 +56,12 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
         let (terminating, running) = pods.into_iter().partition(|pod| pod.is_terminating);
         self.running = running;
         self.terminating.replace(terminating) != self.terminating
+    }
+
+    /// Replaces the list of the caches' pods.
+    pub(super) fn set_caches(&mut self, mut pods: Vec<SitePod>) {
+        pods.retain(|pod| pod.is_terminating);
+        self.terminating_caches = pods;
     }
 
     /// Replaces the primaries that are about to be stopped.
@@ -82,7 +91,10 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
                 return self.back_off(group);
             }
             (None, Some(trigger)) => (trigger, "a scheduled failover is due"),
-            (None, None) => return,
+            (None, None) => match triggers::for_cache_termination(group, &self.terminating_cache_sites(group), now) {
+                Some(trigger) => (trigger, "the cache master's pod is terminating"),
+                None => return,
+            },
         };
         // The write is conditional, so a decision on an outdated version of the group has no effect.
         match self.store.write_annotations(group, &trigger.changes).await {
@@ -122,6 +134,21 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
         let sites = group.spec.sites.iter().filter(is_terminating);
         let sites: BTreeSet<_> = sites.map(|site| site.name.clone()).collect();
         (self.terminating.is_some() && (announced.is_some() || !sites.is_empty())).then_some(sites)
+    }
+
+    fn terminating_cache_sites(&self, group: &Group) -> BTreeSet<SiteName> {
+        let pods = self
+            .terminating_caches
+            .iter()
+            .filter(|pod| pod.namespace == group.key.namespace);
+        let sites = pods.filter_map(|pod| {
+            group
+                .spec
+                .sites
+                .iter()
+                .find(|site| is_cache_pod(group, site, &pod.labels))
+        });
+        sites.map(|site| site.name.clone()).collect()
     }
 
     /// Whether the pod that runs the site's server is deleted. Other pods, such as a backup's, can have the same labels.

@@ -159,8 +159,9 @@ impl<D: Database> SessionPool<D> {
     }
 
     /// The TLS settings for a server that has no replication channel yet.
-    pub fn configured_tls(&self) -> ChannelTls {
-        self.database.configured_tls()
+    pub async fn configured_tls(&self, group: &Group, source: &SiteName) -> Option<ChannelTls> {
+        let source = ServerAddress::client(group, group.site(source)?);
+        Some(self.database.configured_tls(&source).await)
     }
 
     /// Drops the idle sessions to a server.

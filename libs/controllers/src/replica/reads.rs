@@ -57,11 +57,15 @@ impl<P: Ports> Pass<'_, P> {
                 self.evidence.is_receiver_paused = Some(channels.iter().any(|channel| channel.is_receiver_paused));
             }
             Read::TlsNote => {
-                let (tls, configured) = (
-                    self.session().await?.channel_tls().await?,
-                    ctx.sessions.configured_tls(),
-                );
-                self.evidence.tls_note = Some(tls.and_then(|tls| channel_tls::tls_status_note(&tls, &configured)));
+                let tls = self.session().await?.channel_tls().await?;
+                let configured = match &group.status.active_site {
+                    Some(source) => ctx.sessions.configured_tls(group, source).await,
+                    None => None,
+                };
+                let note = tls
+                    .zip(configured)
+                    .and_then(|(tls, configured)| channel_tls::tls_status_note(&tls, &configured));
+                self.evidence.tls_note = Some(note);
             }
             Read::SemiSync => self.evidence.semi_sync = Some(self.session().await?.read_semi_sync().await?),
             Read::Commits => self.evidence.commits = Some(self.session().await?.commit_activity().await?),

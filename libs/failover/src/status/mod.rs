@@ -10,4 +10,5 @@ pub mod readiness;
 pub mod roles;
 pub mod run_history;
 pub mod semi_sync_events;
+pub mod spread;
 pub mod summary;

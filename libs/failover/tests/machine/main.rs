@@ -66,6 +66,7 @@ mod run_history;
 mod scheduled;
 mod second_faults;
 mod small_worlds;
+mod spread;
 mod stalls;
 mod standby;
 mod summary;

@@ -110,7 +110,10 @@ impl MysqlSession {
     pub(super) async fn run_clone(&self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
         let host = self.parse_allowed_host(&donor.host, "CLONE INSTANCE")?;
         let options = &self.current_options().await;
-        let variables = channel_tls::clone_variables(&options.replication_tls, self.read_channel_tls().await?.as_ref());
+        let variables = channel_tls::clone_variables(
+            &options.replication_tls.for_source(donor),
+            self.read_channel_tls().await?.as_ref(),
+        );
         let tls = if options.replication_tls.channel.mode != TlsMode::Disabled || !variables.is_empty() {
             "REQUIRE SSL"
         } else if self.has_keyring().await? {

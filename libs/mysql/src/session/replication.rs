@@ -52,7 +52,7 @@ impl MysqlSession {
             self.reset_channel("RESET REPLICA", expendable).await?;
             self.change_channel(SourceChange::Delay(delay), expendable).await?;
         }
-        let tls = channel_tls::options(&options.replication_tls, current_tls.as_ref());
+        let tls = channel_tls::options(&options.replication_tls.for_source(source), current_tls.as_ref());
         let change = SourceChange::Source {
             host: &host,
             port: source.port,
@@ -67,7 +67,10 @@ impl MysqlSession {
     pub(super) async fn start_receiving_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
         let (host, port) = (&self.parse_allowed_host(&source.host, CHANGE_SOURCE)?, source.port);
         let options = &self.current_options().await;
-        let tls = &channel_tls::options(&options.replication_tls, self.read_channel_tls().await?.as_ref());
+        let tls = &channel_tls::options(
+            &options.replication_tls.for_source(source),
+            self.read_channel_tls().await?.as_ref(),
+        );
         // The channel's stored credentials may still work.
         let change = if options.unusable_replication_credentials().is_some() {
             SourceChange::Address { host, port }
@@ -105,7 +108,11 @@ impl MysqlSession {
         if lost_relay_log.is_some() {
             self.reset_channel("RESET REPLICA", expendable).await?;
         }
-        let change = Statement::mutating(source::change_source_statement(source, !is_applying));
+        let change = Statement::mutating(source::change_source_statement(
+            source,
+            connector.options.tls.mode,
+            !is_applying,
+        ));
         self.run(change.with_relay_log_check(expendable)).await?;
         let log = self.read_relay_log_files().await?;
         if let Some(last) = log.files.last() {

@@ -8,6 +8,7 @@
 mod commands;
 mod group;
 mod guards;
+mod hardening;
 mod servers;
 mod tls;
 mod world;

@@ -94,7 +94,7 @@ impl OutsideServer {
     /// # Errors
     /// As [`Stack::up`].
     pub async fn start_standby(&self, options: StackOptions) -> Result<Stack, StackError> {
-        Box::pin(Stack::up_as_standby(options, self.address()?, self.lab.credentials())).await
+        Box::pin(Stack::up_as_standby(options, self.address()?, &self.lab)).await
     }
 
     /// Starts the ledger's inserts and updates on whichever of the server and the group accepts them.
@@ -163,16 +163,15 @@ impl Stack {
     /// As [`Stack::up`].
     pub async fn start_standby(&self, mut options: StackOptions) -> Result<Self, StackError> {
         options.lab.kube_owner = None;
-        Box::pin(Self::up_as_standby(options, self.service(), self.lab.credentials())).await
+        Box::pin(Self::up_as_standby(options, self.service(), &self.lab)).await
     }
 
-    async fn up_as_standby(
-        mut options: StackOptions,
-        source: SocketAddr,
-        credentials: &Credentials,
-    ) -> Result<Self, StackError> {
+    async fn up_as_standby(mut options: StackOptions, source: SocketAddr, servers: &Lab) -> Result<Self, StackError> {
+        let credentials = servers.credentials();
         options.lab.beside = Some(credentials.clone());
-        let source = json!({ "host": source.ip(), "port": source.port(), "secretName": SOURCE_SECRET });
+        // In a pod, the kubelet provides the CA that the controllers pin. Both groups of a pair use this file.
+        let authority = servers.sites().first().map(|site| site.data_dir.join("ca.pem"));
+        let source = json!({ "host": source.ip(), "port": source.port(), "secretName": SOURCE_SECRET, "tls": { "caFile": authority } });
         let stack = Box::pin(Self::provision(options.with_spec("source", source))).await?;
         stack.prepare_for_source(credentials).await?;
         stack.start_components().await?;

@@ -203,6 +203,9 @@ pub struct ClusterTest {
     /// Test standbys instead: a move in from a plain server, and then to a second group and back.
     #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption", "cache", "kubeconfig"])]
     pub standby: bool,
+    /// Compare Helm's installation with one in Argo CD's manner instead. With `--upgrade-from`, upgrade one that has Secrets of its own.
+    #[arg(long, conflicts_with_all = ["rejoin", "restore", "outages", "encryption", "cache", "standby"])]
+    pub secrets: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,

@@ -19,7 +19,7 @@ pub const CONTROLLERS: [Component; 8] = [
             grant(
                 PODS,
                 &["list", "watch"],
-                "Notices that the primary's pod is terminating.",
+                "Notices that the pod of the primary or of the cache master is terminating.",
             ),
             grant(
                 LEASES,
@@ -105,6 +105,7 @@ pub const CONTROLLERS: [Component; 8] = [
                 &["list", "watch"],
                 "Notices renewals and releases of the write lease without polling.",
             ),
+            grant(ENDPOINT_SLICES, &["list"], "Finds the sites' nodes and zones."),
         ],
     },
     Component {
@@ -204,6 +205,7 @@ const STATUS: Resource = Resource {
 const LEASES: Resource = resource("coordination.k8s.io", "leases");
 const EVENTS: Resource = resource("events.k8s.io", "events");
 const DNS_ENDPOINTS: Resource = resource("externaldns.k8s.io", "dnsendpoints");
+const ENDPOINT_SLICES: Resource = resource("discovery.k8s.io", "endpointslices");
 const JOBS: Resource = resource("batch", "jobs");
 const PODS: Resource = resource("", "pods");
 const SECRETS: Resource = resource("", "secrets");

@@ -21,8 +21,8 @@ pub use spec::{
 pub use status::{
     ARCHIVING_CONDITION, AcknowledgementStall, CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition,
     DEGRADED_CONDITION, FAILOVER_READY_CONDITION, FailoverRecord, GroupStatus, HELD_CONDITION, MemberServer,
-    PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus, SpareAckers, UnattributedFence,
-    UnconfirmedPromotion,
+    PlannedFailoverHold, READY_CONDITION, SPREAD_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus, SpareAckers,
+    UnattributedFence, UnconfirmedPromotion,
 };
 
 /// One read of one `MysqlFailoverGroup`.

@@ -67,7 +67,7 @@ pub struct CredentialsSpec {
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub accounts_secret: String,
     /// The Secret whose key `ca.crt` has the CA of the MySQL servers' certificates. With it, the controllers always
-    /// verify the servers. Default: the controllers' `mysql.tls`.
+    /// verify the servers. If it does not exist, `prepare` creates it with the CAs that it finds. Default: the controllers' `mysql.tls`.
     #[serde(default, rename = "mysqlCASecret", skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub mysql_ca_secret: Option<String>,
@@ -268,7 +268,8 @@ impl Default for DragonflySpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DragonflyAuthSpec {
-    /// The name of a Secret in the group's namespace.
+    /// The name of a Secret in the group's namespace. If it has the key `app-password`, the caches get the user
+    /// `bloodraven-app` with that password, which cannot run administrative commands.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
     /// The key in the Secret that contains the password.

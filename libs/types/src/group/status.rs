@@ -499,6 +499,9 @@ pub const DEGRADED_CONDITION: &str = "Degraded";
 /// The condition that another site would take over promptly, and without an administrator, if the primary died now.
 pub const FAILOVER_READY_CONDITION: &str = "FailoverReady";
 
+/// The condition that no two sites share a node or a zone. It is absent while their nodes are unknown.
+pub const SPREAD_CONDITION: &str = "SitesSpread";
+
 /// The condition that one cache is the master and all others replicate from it.
 pub const CACHE_READY_CONDITION: &str = "CacheReady";
 

@@ -47,9 +47,9 @@ pub(super) struct Wanted {
 
 /// A certificate and its key, PEM. `Debug` does not show the key.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Certified {
-    pub(super) certificate: String,
-    pub(super) key: String,
+pub(crate) struct Certified {
+    pub(crate) certificate: String,
+    pub(crate) key: String,
 }
 
 impl fmt::Debug for Certified {
@@ -110,7 +110,7 @@ pub(super) fn issue_certificates(order: &Order) -> anyhow::Result<Issue> {
         }
         (None, _) => Some(Made {
             why: "does not exist".to_owned(),
-            certified: create_ca(order.now, &KeyPair::generate().context("generating the CA key")?)?,
+            certified: create_authority(order.now, CA_COMMON_NAME)?,
         }),
         (Some(_), renewed) => renewed,
     };
@@ -210,13 +210,18 @@ fn renew_ca_if_expiring(order: &Order) -> anyhow::Result<Option<Made>> {
     let key = KeyPair::from_pem(&present.key).context("parsing the CA key")?;
     Ok(Some(Made {
         why: format!("it expires at {end}"),
-        certified: create_ca(order.now, &key)?,
+        certified: create_ca(order.now, CA_COMMON_NAME, &key)?,
     }))
 }
 
-fn create_ca(now: Timestamp, key: &KeyPair) -> anyhow::Result<Certified> {
+/// Creates a CA with a new key.
+pub(crate) fn create_authority(now: Timestamp, name: &str) -> anyhow::Result<Certified> {
+    create_ca(now, name, &KeyPair::generate().context("generating the CA key")?)
+}
+
+fn create_ca(now: Timestamp, name: &str, key: &KeyPair) -> anyhow::Result<Certified> {
     let mut parameters = CertificateParams::new(Vec::<String>::new()).context("building the CA certificate")?;
-    parameters.distinguished_name.push(DnType::CommonName, CA_COMMON_NAME);
+    parameters.distinguished_name.push(DnType::CommonName, name);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut parameters, now, now.after(CERTIFICATE_LIFETIME))?;
@@ -228,8 +233,8 @@ fn create_ca(now: Timestamp, key: &KeyPair) -> anyhow::Result<Certified> {
 }
 
 /// Issues a server and client certificate that expires no later than its CA.
-fn issue_certificate(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &str) -> anyhow::Result<Outcome> {
-    let name = &wanted.name;
+pub(crate) fn sign_certificate(now: Timestamp, signer: &Certified, names: &[String]) -> anyhow::Result<Certified> {
+    let name = names.first().context("a certificate needs a name")?;
     let doing = || format!("issuing a certificate for {name}");
     let authority_key = KeyPair::from_pem(&signer.key).context("parsing the CA key")?;
     let issuer = Issuer::from_ca_cert_pem(&signer.certificate, authority_key).context("parsing the CA certificate")?;
@@ -240,7 +245,7 @@ fn issue_certificate(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &
              prepare again"
         );
     }
-    let mut parameters = CertificateParams::new(vec![name.clone()]).with_context(doing)?;
+    let mut parameters = CertificateParams::new(names).with_context(doing)?;
     parameters.distinguished_name.push(DnType::CommonName, "bloodraven");
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -254,9 +259,13 @@ fn issue_certificate(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &
     verify_certificate_identity(&certified.certificate, &certified.key, &signer.certificate, name, now)
         .map_err(anyhow::Error::msg)
         .with_context(doing)?;
+    Ok(certified)
+}
+
+fn issue_certificate(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &str) -> anyhow::Result<Outcome> {
     Ok(Outcome::Made(Made {
         why: why.to_owned(),
-        certified,
+        certified: sign_certificate(now, signer, std::slice::from_ref(&wanted.name))?,
     }))
 }
 

@@ -59,7 +59,7 @@ impl Seeding<'_> {
     /// Returns a session with the restarted head.
     pub(super) async fn clone_source(&self, source: &Source, mut head: Site) -> anyhow::Result<Site> {
         let (spec, login) = (&source.spec, &source.options);
-        let authority = spec.tls.ca_file.as_deref().filter(|_| spec.tls.mode.verifies());
+        let authority = spec.tls.authority();
         let clone = format!(
             "SET SESSION lock_wait_timeout = 60; SET GLOBAL clone_valid_donor_list = {}, GLOBAL clone_ssl_ca = {}; \
              CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {} REQUIRE {}SSL",
@@ -69,7 +69,7 @@ impl Seeding<'_> {
             quoted(&spec.host),
             spec.port,
             quoted(login.password.current().expose_secret()),
-            if spec.tls.mode == TlsMode::Disabled { "NO " } else { "" }
+            if login.tls.mode == TlsMode::Disabled { "NO " } else { "" }
         );
         match head.session.query(&clone).await {
             Err(AdministratorError::Refused { code, detail }) if code != RESTART_FAILED => {

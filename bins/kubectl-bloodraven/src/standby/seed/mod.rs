@@ -122,7 +122,8 @@ pub(crate) async fn run(server: &Server, options: &Seed) -> anyhow::Result<u8> {
             return Ok(report_error(exit::OPERATION_FAILED, &problem));
         }
     }
-    let followed = wait_for(server, name, RESPONSE_TIMEOUT, |group| {
+    // The kubelet may need over a minute to give the head a CA that was just pinned.
+    let followed = wait_for(server, name, RESPONSE_TIMEOUT * 2, |group| {
         (standby::status(group)?.state == SourceState::Following).then_some(())
     });
     let (is_followed, now) = (followed.await?.is_some(), server.group(name).await?);
@@ -161,7 +162,7 @@ impl Seeding<'_> {
     async fn connect(&self, site: &SiteSpec) -> anyhow::Result<Site> {
         let access = &self.options.access;
         let route = open_route(self.server, self.group, access, site, Forwarding::IfUnreachable).await?;
-        let session = target(site, &route, access, self.login).connect().await;
+        let session = target(site, &route, self.login).connect().await;
         let mut session = session.with_context(|| format!("cannot log in to \"{}\"", site.name))?;
         let state = format!(
             "SELECT @@server_uuid AS uuid, @@GLOBAL.gtid_executed <> '' OR EXISTS (SELECT 1 FROM information_schema.tables \

@@ -87,7 +87,7 @@ spec:
                   mysqlCASecret:
                     description: |-
                       The Secret whose key `ca.crt` has the CA of the MySQL servers' certificates. With it, the controllers always
-                      verify the servers. Default: the controllers' `mysql.tls`.
+                      verify the servers. If it does not exist, `prepare` creates it with the CAs that it finds. Default: the controllers' `mysql.tls`.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -188,7 +188,9 @@ spec:
                         minLength: 1
                         type: string
                       secretName:
-                        description: The name of a Secret in the group's namespace.
+                        description: |-
+                          The name of a Secret in the group's namespace. If it has the key `app-password`, the caches get the user
+                          `bloodraven-app` with that password, which cannot run administrative commands.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -609,24 +611,22 @@ spec:
                     type: integer
                   secretName:
                     description: |-
-                      The Secret with the keys `username` and `password` of an account on the source, and `ca.crt` if `tls.mode` verifies. It
+                      The Secret with the keys `username` and `password` of an account on the source, and the source's CA in `ca.crt`. It
                       needs the label `bloodraven.shipstream.io/credentials-for=<group>`.
                     maxLength: 253
                     minLength: 1
                     type: string
                   tls:
-                    default:
-                      mode: required
+                    default: {}
                     description: TLS settings for the connections to the source.
                     properties:
                       caFile:
-                        description: >-
-                          The path at which every server has the Secret's `ca.crt`, for the two modes
-                          that verify.
+                        description: "The path at which every server has the Secret's `ca.crt`. Default: `/etc/bloodraven/source-ca/ca.crt`."
                         type: string
                       mode:
-                        default: required
-                        description: The required level of encryption and verification.
+                        description: >-
+                          The TLS mode, from least to most strict. The names match the MySQL client's
+                          `--ssl-mode`.
                         enum:
                         - disabled
                         - required
@@ -634,9 +634,6 @@ spec:
                         - verify-identity
                         type: string
                     type: object
-                    x-kubernetes-validations:
-                    - message: caFile is needed to verify the source
-                      rule: self.mode in ['disabled', 'required'] || has(self.caFile)
                 required:
                 - host
                 - secretName

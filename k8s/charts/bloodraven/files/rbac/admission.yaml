@@ -16,7 +16,7 @@ rules:
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
     verbs: [get, list, watch, patch]
-  # Notices that the primary's pod is terminating.
+  # Notices that the pod of the primary or of the cache master is terminating.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]

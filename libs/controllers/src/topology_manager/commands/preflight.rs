@@ -248,7 +248,7 @@ pub async fn examine_servers<P: Ports>(
     findings.extend(fitness::planned::check_errant_transactions(
         group, source, target, answers,
     ));
-    let configured = ctx.sessions.configured_tls();
+    let configured = ctx.sessions.configured_tls(group, target).await.unwrap_or_default();
     findings.extend(preflight::check_replication_tls(sites, tls.as_ref(), &configured));
     preflight::sort_blocking_first(&mut findings);
     Ok(findings)

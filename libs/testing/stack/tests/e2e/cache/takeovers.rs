@@ -300,3 +300,49 @@ async fn a_ring_of_caches_gets_a_master(stack: &Stack) -> TestResult {
     assert_eq!(report.lost(), 0, "{report:?}");
     Ok(())
 }
+
+/// The master leaves a terminating pod with every session, and applications have a user that cannot change roles.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_master_leaves_a_terminating_pod() -> TestResult {
+    let stack = up("cache-drain", CacheImplementation::Valkey, "Fail").await?;
+    let patch = r#"{"stringData":{"app-password":"secret"}}"#;
+    stack
+        .kubectl(["patch", "secret/orders-cache", "--patch", patch])
+        .await?;
+    stack.restart(bloodraven_stack::Component::DragonflyPromoter).await?;
+    let sessions = stack.start_sessions()?;
+    wait_until_ready_at(&stack, "iad").await?;
+    crate::fleet::handover::begin_termination(&stack, "pod/dragonfly-orders-iad-0").await?;
+    wait_until_ready_at(&stack, "pdx").await?;
+    stack.lab().stop(&ProcessName::valkey("iad")).await?;
+    wait_for_session_writes(&sessions).await?;
+    assert_eq!(sessions.stop(&stack, "pdx").await?.lost(), 0);
+    assert_eq!(stack.active_site().await?, "iad");
+
+    let client = redis::Client::open(format!(
+        "redis://bloodraven-app:secret@{}",
+        super::address(&stack, "pdx")?
+    ))?;
+    let mut app = client.get_multiplexed_async_connection().await?;
+    for (command, is_allowed) in [
+        ("SET a 1", true),
+        ("PUBLISH a 1", true),
+        ("INFO", true),
+        ("REPLICAOF NO ONE", false),
+        ("FAILOVER", false),
+        ("CONFIG GET masterauth", false),
+        ("ACL LIST", false),
+        ("SHUTDOWN", false),
+    ] {
+        let answer = redis::Cmd::new()
+            .arg(Vec::from_iter(command.split(' ')))
+            .exec_async(&mut app)
+            .await;
+        assert_eq!(
+            answer.err().as_ref().and_then(|error| error.code()),
+            (!is_allowed).then_some("NOPERM"),
+            "{command}"
+        );
+    }
+    Ok(stack.down().await?)
+}

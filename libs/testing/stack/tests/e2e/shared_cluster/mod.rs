@@ -1,6 +1,7 @@
 //! What keeps groups, and their owners, apart in a shared cluster.
 
 mod accounts;
+mod pins;
 mod policy;
 mod sidecars;
 
@@ -34,6 +35,22 @@ pub(crate) async fn apply_accounts(stack: &Stack, password: &str) -> TestResult 
         "replication-password": accounts.replication.password,
     });
     apply_group_secret(stack, "orders-accounts", &values).await
+}
+
+/// The value of a Secret's key, which is empty if the key is missing.
+pub(crate) async fn secret_value(stack: &Stack, name: &str, key: &str) -> TestResult<String> {
+    let template = format!("--output=go-template={{{{with index .data {key:?}}}}}{{{{base64decode .}}}}{{{{end}}}}");
+    Ok(String::from_utf8(
+        stack.kubectl(["get", "secret", name, &template]).await?.stdout,
+    )?)
+}
+
+/// Gives a stopped or running server a new CA and certificate from its next start on, as a new volume would.
+pub(crate) fn remove_certificates(data_dir: &std::path::Path) -> TestResult {
+    for file in ["ca", "ca-key", "server-cert", "server-key", "client-cert", "client-key"] {
+        std::fs::remove_file(data_dir.join(format!("{file}.pem")))?;
+    }
+    Ok(())
 }
 
 async fn wait_for_log(stack: &Stack, component: Component, part: &str) -> TestResult {

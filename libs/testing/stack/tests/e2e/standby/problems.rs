@@ -243,3 +243,60 @@ async fn a_newer_series_needs_consent() -> TestResult {
     check_follows(&source, &stack, &SITES).await?;
     Ok(stack.down().await?)
 }
+
+/// A source is verified against the CA of the first contact. Another server at its address gets no password, and too few
+/// handshakes to block the controllers' address.
+#[tokio::test(flavor = "multi_thread")]
+async fn another_server_at_the_address_is_refused() -> TestResult {
+    use crate::shared_cluster::{remove_certificates, secret_value};
+
+    let (source, stack) = follow(StackOptions::for_test("impostor")).await?;
+    let data = &source.lab.sites()[0].data_dir;
+    let authority = || TestResult::Ok(std::fs::read_to_string(data.join("ca.pem"))?.replace('\0', ""));
+    assert_eq!(secret_value(&stack, "orders-source", "ca.crt").await?, authority()?);
+    source.lab.stop(&source.process()).await?;
+    // The head's copy of the CA stays as it is.
+    let pinned = authority()?;
+    remove_certificates(data)?;
+    source.lab.start(&source.process()).await?;
+    let replaced = authority()?;
+    std::fs::write(data.join("ca.pem"), pinned)?;
+    let message = stack.wait_for_source(SourceState::LoginRejected).await?;
+    assert!(
+        message.contains("remove ca.crt from the Secret orders-source"),
+        "{message}"
+    );
+    let failures = async || {
+        let row: Option<(String, u64)> = source
+            .root()
+            .await?
+            .query_first("SHOW GLOBAL STATUS LIKE 'Aborted_connects'")
+            .await?;
+        TestResult::Ok(row.ok_or("no counter")?.1)
+    };
+    let before = failures().await?;
+    let is_refused = async || {
+        Ok(stack
+            .read_group()
+            .await?
+            .status
+            .source
+            .is_some_and(|source| source.state == SourceState::LoginRejected))
+    };
+    crate::fleet::fixture::assert_holds_for("the refusal", std::time::Duration::from_secs(15), is_refused).await?;
+    let attempts = failures().await? - before;
+    assert!(attempts <= 12, "{attempts} failed handshakes");
+
+    std::fs::write(data.join("ca.pem"), replaced)?;
+    stack
+        .kubectl([
+            "patch",
+            "secret",
+            "orders-source",
+            "--patch",
+            r#"{"data":{"ca.crt":null}}"#,
+        ])
+        .await?;
+    check_follows(&source, &stack, &SITES).await?;
+    Ok(stack.down().await?)
+}
