@@ -10,8 +10,6 @@ nats:
   topologySpreadConstraints:
     - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: DoNotSchedule}
 
-networkPolicies:
-  enabled: true
 serviceMonitor:
   enabled: true
   labels: {release: prometheus}

@@ -76,8 +76,8 @@ policy:
   allowedNodeLabels: null
 
 mysql:
-  # Refuse servers without a group mark, which `prepare` and the mysql-group chart write: true, false or auto. auto is
-  # true for a new release without existingSecret. Mark the existing servers before you enable it.
+  # Refuse servers without a group mark, which `prepare` and the mysql-group chart write: true, false or auto. auto keeps
+  # the setting of an installed release, and is true for a new one. Mark the existing servers before you enable it.
   requireGroupMark: auto
   # The accounts for groups without spec.credentials.
   user: bloodraven
@@ -88,15 +88,15 @@ mysql:
   # Hosts in a group's spec that the controllers may connect to: names, patterns, addresses and networks, or "*" for any
   # host. Default: the Services in the groups' namespace, or in all namespaces with allNamespaces. A list here replaces
   # the default.
-  allowedHosts: []
+  allowedHosts: null
   # Hosts to allow in addition: external MySQL servers and caches, and the name servers in spec.dns.rfc2136.
-  moreAllowedHosts: []
+  moreAllowedHosts: null
   tls:
     # disabled, required, verify-ca or verify-identity.
     mode: verify-identity
     # Secret with `ca.crt`, the CA of the server certificates. Default: a CA that this chart creates and the mysql-group
     # chart signs with.
-    caSecret: ""
+    caSecret: null
     # Secret with `tls.crt` and `tls.key`: the controllers' client certificate, needed if the account `user` has REQUIRE
     # X509. Sets the configuration keys `mysql.tls.cert-file` and `key-file`.
     clientSecret: ""
@@ -114,7 +114,7 @@ mysql:
 
 # Certificates for mutual TLS between controllers and sidecars, and the CA for the mysql-group chart's MySQL servers.
 certificates:
-  # Issue and renew the certificates with cert-manager. Otherwise Helm creates them once, valid for ten years, and keeps
+  # Issue and renew the certificates with cert-manager. Otherwise the chart creates them once, valid for ten years, and keeps
   # them. If you enable this later, a CA that Helm created is kept because servers and controllers trust it:
   # cert-manager signs with that CA but does not renew it.
   certManager: null
@@ -125,12 +125,12 @@ certificates:
 # Names of the Secrets that the dragonfly promoter and the publisher may read. Default: none.
 readableSecrets:
   # Secrets referenced in spec.dragonfly.auth. The mysql-group chart grants access to its own Secret.
-  caches: []
+  caches: null
   # Secrets referenced in spec.dns.rfc2136.
-  dnsKeys: []
+  dnsKeys: null
 # Allow the publisher to taint nodes, for groups with spec.sites[].taintNodeSelector. Requires permission to create
 # ClusterRoles.
-nodeTaints: false
+nodeTaints: null
 # Names of the groups whose node taints the controllers and NATS tolerate, so that they do not all move to the primary's
 # site. Default: with nodeTaints, they tolerate every NoExecute taint, but still leave a failed node after five minutes.
 nodeTaintGroups: []
@@ -153,17 +153,16 @@ bus:
 nats:
   enabled: true
   # TLS for clients and between the servers: true, false or auto. auto keeps the setting of running servers, and is true
-  # for a new release without existingSecret. After a change, delete all three NATS pods at once. Writes continue
+  # for a new release. After a change, delete all three NATS pods at once. Writes continue
   # meanwhile, but no failover starts.
   tls: auto
   # Secret with the per-controller keys listed under bus.existingSecret, plus `kubectl-bloodraven` and `routes-password`
   # (authentication between the servers). Use only letters and digits in the passwords. Default: the chart creates
-  # <release>-nats once. Set this with `helm template` or Argo CD, which cannot look up that Secret and would replace it
-  # on every render.
+  # <release>-nats once.
   # After changing a password: kubectl rollout restart statefulset <release>-nats
   # Do not change `routes-password`: servers with different values cannot connect to each other, so the restart stalls
   # at the first pod.
-  existingSecret: ""
+  existingSecret: null
   image:
     repository: nats
     tag: 2.15-alpine
@@ -196,7 +195,7 @@ nats:
 networkPolicies:
   # Allow only the controllers to reach NATS, and only metrics scrapes and probes to reach the controllers. Egress from
   # controllers and sidecars is never restricted, because the write lease depends on the API server. Required in
-  # default-deny namespaces; enable it in the mysql-group chart too.
+  # default-deny namespaces. Default: true for a new release, and an installed one keeps its setting.
   enabled: null
   # NetworkPolicyPeers that may scrape metrics. Default: all clients.
   metricsFrom: []

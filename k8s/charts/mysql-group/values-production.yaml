@@ -38,8 +38,6 @@ backup:
 verify:
   schedule: "0 3 * * 0"
 
-networkPolicies:
-  enabled: true
 exporter:
   enabled: true
 serviceMonitor:

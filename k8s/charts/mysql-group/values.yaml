@@ -7,8 +7,7 @@ group: ""
 # The sites, two or more. You can add a site at any position, and remove one after `kubectl bloodraven retire`, but never
 # rename one. Each site may have:
 #   role: PrimaryCandidate (can become primary; at least two), DisasterRecovery (keeps a copy of the data) or ReadOnly (serves
-#     reads). Default: the installed site's role, and PrimaryCandidate for a new site. Name the roles with Argo CD or `helm
-#     template`, which cannot look them up: with accounts.existingSecret, they render the list below with ord as DisasterRecovery.
+#     reads). Default: the installed site's role, and PrimaryCandidate for a new site.
 #   nodeSelector, tolerations, affinity: where its server and cache run, in addition to the values of the same names below.
 #   settings: MySQL options that override mysql.settings. They are command-line arguments, so add no quotes of their own.
 #   resources: replaces mysql.resources.
@@ -30,7 +29,7 @@ firstPrimary: ""
 spec: {}
 
 # What the group does not share with the controllers' other groups: true, false or auto. auto keeps the setting of an
-# installed group, and is true for a new one unless accounts.existingSecret or controllers.mysqlSecret is set.
+# installed group, and is true for a new one.
 isolation:
   # Its own passwords for the controllers' and the replication account, in mysql-<group>-controllers. An installed
   # group starts with copies of the shared ones; rotate them as k8s/docs/security.md describes.
@@ -50,6 +49,9 @@ controllers:
   mysqlSecret: null
   mysqlUser: bloodraven
   replicationUser: replication
+  # Create these two accounts, and those of the proxy and of `verify`, with REQUIRE SSL. Turn it off only if the controllers or the
+  # replicas have the TLS mode `disabled`.
+  requireTls: true
 
 mysql:
   # MySQL 8.4 LTS or 9.x: the official image, or any with mysqld, mysqladmin, coreutils and /bin/sh. Empty time zone tables are
@@ -64,7 +66,7 @@ mysql:
   uid: 999
   # Options for the [mysqld] section, such as `max_connections: 500`. Binary logs share the data volume. They are kept
   # for 30 days (`binlog_expire_logs_seconds`) or as long as they fit, unless `spec.binaryLogs.autoPurge` is false.
-  settings: {}
+  settings: null
   # Added to the containers of mysqld and of its initialization. The backup Jobs get TZ too.
   extraEnv: []
   extraVolumeMounts: []
@@ -95,8 +97,7 @@ encryption:
 accounts:
   # Secret with the keys `root-password`, `fence-password` and `app-password`, and `proxy-password`, `verify-password`
   # and `exporter-password` if you enable those.
-  # Default: the chart creates mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which
-  # cannot look up that Secret and would replace it on every render.
+  # Default: the chart creates mysql-<group>-accounts once.
   existingSecret: null
   # Also reset the controllers' and the replication password from their Secret whenever a server starts. Use it only to
   # recover from a lost Secret: an outdated one would lock the controllers out.
@@ -107,6 +108,8 @@ accounts:
 application:
   database: app
   user: app
+  # Refuse every connection without TLS (require_secure_transport). An installed group needs a rollout.
+  requireTls: null
 
 sidecar:
   # The same image as in the bloodraven chart.
@@ -130,7 +133,7 @@ imagePullSecrets: []
 omitUserIds: false
 
 certificates:
-  # Issue and renew the certificates with cert-manager. Otherwise Helm creates them once, valid for ten years, and keeps
+  # Issue and renew the certificates with cert-manager. Otherwise the chart creates them once, valid for ten years, and keeps
   # them. Without isolation.certificates, this uses the Issuers of controllers.release, which must have it enabled too
   # and be in the same namespace.
   certManager: null
@@ -140,8 +143,9 @@ cache:
   enabled: null
   # valkey or dragonfly. Their data files are incompatible, so switching engines loses all sessions.
   engine: valkey
-  # A Secret with the key `password`. Default: the chart creates mysql-<group>-cache once; see accounts.existingSecret.
-  existingSecret: ""
+  # A Secret with the keys `password`, for the controllers, and `app-password`, for the applications' user bloodraven-app. Default: the
+  # chart creates mysql-<group>-cache once.
+  existingSecret: null
   # Valkey's image.
   image:
     repository: valkey/valkey
@@ -261,8 +265,8 @@ backup:
   # A PersistentVolumeClaim to mount at /backups. It must be ReadWriteMany, unless nodeSelector selects a single node. Give
   # its volume the reclaim policy Retain, or the archive is deleted with the namespace.
   existingClaim: ""
-  # For how many days every point stays restorable.
-  retentionDays: 7
+  # For how many days every point stays restorable. Default: the value with which the archive was last written, or 7.
+  retentionDays: null
   # The tables, such as shop.visits, whose rows a backup may leave out if they are damaged on two sites.
   acceptDamaged: []
   # When to take a base backup, and when to test a restore on a scratch server; "" means never. For longer intervals, also
@@ -330,8 +334,8 @@ extraVolumes: []
 
 networkPolicies:
   # Allow only the group's servers and the controllers to reach the sidecars and, with isolation.accounts, MySQL's admin
-  # port. All clients may reach the server, proxy and cache ports, and egress is not restricted. Required in
-  # default-deny namespaces; enable it in the bloodraven chart too.
+  # port. All clients may reach the server, proxy and cache ports, and those of extraContainers. Egress is not restricted. Required in
+  # default-deny namespaces. Default: true for a new group, and an installed one keeps its setting.
   enabled: null
   # Additional NetworkPolicyPeers that may reach those two ports.
   peersFrom: []

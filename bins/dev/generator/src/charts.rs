@@ -10,8 +10,11 @@ use bloodraven_tasks::Workspace;
 
 use crate::files::Files;
 
+const SHARED_TEMPLATES: &str = "k8s/charts/bloodraven/templates/_shared.tpl";
+
 /// Each original file or directory, and its place in `k8s/charts`. The first match applies.
-const CHART_COPIES: [(&str, &str); 9] = [
+const CHART_COPIES: [(&str, &str); 10] = [
+    (SHARED_TEMPLATES, "mysql-group/templates/_shared.tpl"),
     ("bins/sidecar/rewind.sh", "mysql-group/files/rewind.sh"),
     ("bins/sidecar/guard.sql", "mysql-group/files/guard.sql"),
     ("k8s/rbac/sidecar.yaml", "mysql-group/files/sidecar-rights.yaml"),
@@ -24,7 +27,8 @@ const CHART_COPIES: [(&str, &str); 9] = [
 ];
 
 /// The originals that a chart reads and that are not generated.
-const HANDWRITTEN: [&str; 4] = [
+const HANDWRITTEN: [&str; 5] = [
+    SHARED_TEMPLATES,
     "bins/sidecar/rewind.sh",
     "bins/sidecar/guard.sql",
     "k8s/crds/dnsendpoints.externaldns.k8s.io.yaml",

@@ -91,31 +91,65 @@ cannot know the path on other servers.
 {{- include "bloodraven.fullname" . }}-nats
 {{- end -}}
 
-{{/*
-Not empty if servers must have a group mark. By default that applies to a release whose first MySQL Secret this version
-of the chart generated, because no unmarked server can depend on it.
-*/}}
+{{/* The data of the controllers' ConfigMap, as JSON. Empty for a new release. */}}
+{{- define "bloodraven.installedConfig" -}}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (include "bloodraven.fullname" .) }}{{ toJson .data }}{{ end -}}
+{{- end -}}
+
+{{/* Not empty if servers must have a group mark. By default an installed release keeps its setting, also through its retained Secret. */}}
 {{- define "bloodraven.requiresMark" -}}
+{{- $installed := include "bloodraven.installedConfig" . -}}
 {{- if kindIs "bool" .Values.mysql.requireGroupMark -}}
 {{- ternary "true" "" .Values.mysql.requireGroupMark -}}
-{{- else if not .Values.mysql.existingSecret -}}
-{{- $found := lookup "v1" "Secret" .Release.Namespace (include "bloodraven.mysqlSecret" .) -}}
-{{- dig "metadata" "annotations" "bloodraven.shipstream.io/require-group-mark" (ternary "true" "" (empty $found)) $found -}}
+{{- else if $installed -}}
+{{- ternary "true" "" (contains "require-group-mark = true" $installed) -}}
+{{- else -}}
+{{- $retained := lookup "v1" "Secret" .Release.Namespace (printf "%s-mysql" (include "bloodraven.fullname" .)) -}}
+{{- dig "metadata" "annotations" "bloodraven.shipstream.io/require-group-mark" (ternary "true" "" (empty $retained)) $retained -}}
 {{- end -}}
 {{- end -}}
 
-{{/*
-Not empty if the chart's NATS servers use TLS. By default, running servers keep their setting, because a rolling update
-cannot change it. With nats.existingSecret the chart may be rendered without a cluster, and cannot know that it is new.
-*/}}
+{{/* Not empty if the chart's NATS servers use TLS. By default, running servers keep their setting, because a rolling update cannot change it. */}}
 {{- define "bloodraven.natsTls" -}}
 {{- if not .Values.nats.enabled -}}
 {{- else if kindIs "bool" .Values.nats.tls -}}
 {{- ternary "true" "" .Values.nats.tls -}}
 {{- else -}}
 {{- $found := lookup "v1" "ConfigMap" .Release.Namespace (include "bloodraven.natsName" .) -}}
-{{- if or (contains "cert_file" (dig "data" "nats.conf" "" $found)) (not (or $found .Values.nats.existingSecret)) }}true{{ end -}}
+{{- if or (not $found) (contains "cert_file" (dig "data" "nats.conf" "" $found)) }}true{{ end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Not empty if the release has NetworkPolicies. By default a new one has, and an installed one keeps its setting. */}}
+{{- define "bloodraven.hasPolicies" -}}
+{{- if kindIs "bool" .Values.networkPolicies.enabled -}}
+{{- ternary "true" "" .Values.networkPolicies.enabled -}}
+{{- else if not (include "bloodraven.installedConfig" .) }}true
+{{- else if lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "bloodraven.fullname" .) }}true
+{{- end -}}
+{{- end -}}
+
+{{/* The users of NATS, without the controllers' prefix `bloodraven-`, as a JSON array. */}}
+{{- define "bloodraven.natsUsers" -}}
+{{- append (include "bloodraven.programs" . | fromYaml | keys | sortAlpha) "kubectl-bloodraven" | toJson -}}
+{{- end -}}
+
+{{/*
+The CAs of the release, each with the certificate that this chart needs from it. The groups that have no CA of their own use those
+for sidecars and for MySQL.
+*/}}
+{{- define "bloodraven.authorities" -}}
+{{- if not .Values.certificates.existingSecret }}
+sidecar-authority: {name: controllers, hosts: [controller.bloodraven], duration: 2160h}
+{{- end }}
+{{- if include "bloodraven.natsTls" . }}
+{{- /* NATS reads its certificate only at startup. localhost is for a forwarded port. */}}
+{{- $service := printf "%s.%s.svc" (include "bloodraven.natsName" .) .Release.Namespace }}
+nats-authority: {name: nats-tls, hosts: {{ list $service (printf "*.%s" $service) "localhost" | toJson }}, duration: 87600h}
+{{- end }}
+{{- if not .Values.mysql.tls.caSecret }}
+mysql-authority: {}
+{{- end }}
 {{- end -}}
 
 {{/* The Secret whose ca.crt the controllers verify the bus with. Empty if there is none. */}}

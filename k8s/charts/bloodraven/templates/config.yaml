@@ -1,7 +1,8 @@
 {{- include "bloodraven.check" . -}}
 {{- $ := . -}}
 {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "bloodraven.fullname" .) -}}
-{{- include "bloodraven.checkRemovals" (dict "root" . "inUse" (dig "metadata" "annotations" "bloodraven.shipstream.io/values-in-use" "" $installed | splitList ",")) -}}
+{{- $protected := include "bloodraven.protectedValues" . -}}
+{{- include "shared.checkRemovals" (dict "root" . "protected" $protected "inUse" (dig "metadata" "annotations" "bloodraven.shipstream.io/values-in-use" "" $installed | splitList ",")) -}}
 {{- $busCa := include "bloodraven.busCaSecret" . -}}
 {{- $requiresMark := include "bloodraven.requiresMark" . -}}
 # Values are quoted as JSON, because a JSON string is also a valid TOML string.
@@ -11,7 +12,7 @@ metadata:
   name: {{ include "bloodraven.fullname" . | quote }}
   labels: {{- include "bloodraven.labels" . | nindent 4 }}
   annotations:
-    bloodraven.shipstream.io/values-in-use: {{ include "bloodraven.valuesInUse" . | quote }}
+    bloodraven.shipstream.io/values-in-use: {{ include "shared.valuesInUse" (dict "root" . "protected" $protected) | quote }}
 data:
 {{- range $name, $uses := include "bloodraven.programs" . | fromYaml }}
   {{ $name }}.toml: |

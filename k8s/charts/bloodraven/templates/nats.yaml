@@ -3,34 +3,14 @@
 {{- $selector := include "bloodraven.selector" . }}
 {{- $labels := include "bloodraven.labels" . }}
 {{- $secret := include "bloodraven.busSecret" . }}
-{{- $users := append (include "bloodraven.programs" . | fromYaml | keys | sortAlpha) "kubectl-bloodraven" }}
+{{- $users := include "bloodraven.natsUsers" . | fromJsonArray }}
 {{- /* Maps each variable in permissions.conf to the Secret key that it is read from. */}}
 {{- $variables := dict "ROUTES_PASSWORD" "routes-password" }}
 {{- range $users }}
 {{- $_ := set $variables (printf "%s_PASSWORD" (ternary . (printf "bloodraven-%s" .) (hasSuffix "bloodraven" .) | replace "-" "_" | upper)) . }}
 {{- end }}
 {{- $tls := include "bloodraven.natsTls" . }}
-{{- $passwords := "" }}
 {{- include "bloodraven.checkStorage" . }}
-{{- if not .Values.nats.existingSecret }}
-{{- $data := dig "data" (dict) (lookup "v1" "Secret" .Release.Namespace $name) }}
-{{- $password := get $data "password" | b64dec | default (randAlphaNum 32) }}
-{{- $routes := get $data "routes-password" | b64dec | default (randAlphaNum 32) }}
-{{- $passwords = printf "%s %s" $password $routes }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name | quote }}
-  labels: {{- $labels | nindent 4 }}
-stringData:
-  # The seed from which each user's password is derived. No user receives it.
-  password: {{ $password | quote }}
-  routes-password: {{ $routes | quote }}
-  {{- range $users }}
-  {{ . }}: {{ printf "%s %s" $password . | sha256sum | quote }}
-  {{- end }}
-{{- end }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -102,7 +82,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        checksum/accounts: {{ printf "%s %s" (include "bloodraven.file" (dict "root" . "path" "files/nats/permissions.conf")) $passwords | sha256sum | quote }}
+        checksum/accounts: {{ include "bloodraven.file" (dict "root" . "path" "files/nats/permissions.conf") | sha256sum | quote }}
         {{- with .Values.nats.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -1,4 +1,4 @@
-{{- if .Values.networkPolicies.enabled }}
+{{- if include "bloodraven.hasPolicies" . }}
 {{- /*
 Egress is never restricted: the write lease needs the API server and the sidecars at every site. It is allowed
 explicitly for namespaces with a default-deny policy.

@@ -8,6 +8,7 @@ data=/var/lib/mysql
 first=/run/start/first.sql
 zones=/run/start/time-zones.sql
 new=/run/start/new-server
+tls=${TLS_OPTION:-SSL}
 umask 077
 
 # Prints a line verbatim. In some shells, echo interprets backslashes.
@@ -30,11 +31,12 @@ quoted() {
     printf "'%s'" "$text"
 }
 
-# account USER HOST PASSWORD-FILE [RESET]: creates an account. Unless RESET is empty, an existing one gets the password.
+# account USER HOST PASSWORD-FILE [RESET [TLS]]: creates an account with this TLS requirement. Unless RESET is empty, an existing one
+# gets the password. It keeps its requirement, which an administrator may have raised.
 account() {
     name="$(quoted "$1")@'$2'"
     password=$(quoted "$(cat "$3")")
-    say "CREATE USER IF NOT EXISTS $name IDENTIFIED BY $password;"
+    say "CREATE USER IF NOT EXISTS $name IDENTIFIED BY $password REQUIRE ${5:-NONE};"
     if [ -n "${4:-}" ]; then
         say "ALTER USER $name IDENTIFIED BY $password;"
     fi
@@ -128,7 +130,7 @@ done
     account root 127.0.0.1 /etc/mysql-accounts/root-password reset
     say "GRANT ALL ON *.* TO 'root'@'127.0.0.1' WITH GRANT OPTION;"
     # This password and the replication password are rotated in MySQL first, so their Secret may be outdated.
-    account "$CONTROLLER_USER" % /etc/mysql-controllers/password "${RESET_PASSWORDS:-}"
+    account "$CONTROLLER_USER" % /etc/mysql-controllers/password "${RESET_PASSWORDS:-}" "$tls"
     controller="$(quoted "$CONTROLLER_USER")@'%'"
     if [ -n "${GROUP_MARK:-}" ]; then
         say "ALTER USER $controller ATTRIBUTE '{\"bloodraven_group\": \"$GROUP_MARK\"}';"
@@ -142,7 +144,7 @@ done
     say "CREATE ROLE IF NOT EXISTS bloodraven_session;"
     say "GRANT bloodraven_session TO $controller;"
     say "SET DEFAULT ROLE bloodraven_session TO $controller;"
-    account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password "${RESET_PASSWORDS:-}"
+    account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password "${RESET_PASSWORDS:-}" "$tls"
     say "GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
     # For backups and restores. This account can already read all data through a clone.
     say "GRANT SELECT, LOCK TABLES ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
@@ -154,7 +156,7 @@ done
     say "GRANT SELECT ON performance_schema.* TO 'fence'@'localhost';"
     say "GRANT bloodraven_kill TO 'fence'@'localhost';"
     if [ -n "${PROXY_USER:-}" ]; then
-        account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset
+        account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset "$tls"
         say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
         if [ -n "${APP_DATABASE:-}" ]; then
@@ -162,7 +164,7 @@ done
         fi
     fi
     if [ -n "${VERIFY_USER:-}" ]; then
-        account "$VERIFY_USER" % /etc/mysql-accounts/verify-password reset
+        account "$VERIFY_USER" % /etc/mysql-accounts/verify-password reset "$tls"
         say "GRANT SELECT, LOCK TABLES, TRIGGER, EVENT ON *.* TO $(quoted "$VERIFY_USER")@'%';"
     fi
     if [ -n "${EXPORTER_USER:-}" ]; then

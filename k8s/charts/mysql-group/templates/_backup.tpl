@@ -20,7 +20,7 @@ app.kubernetes.io/instance: {{ include "mysql-group.group" . | quote }}
 
 {{/* Rejects values with which the archiver would not start, or would lose the archive. Takes the value `backup`. */}}
 {{- define "mysql-group.checkBackup" -}}
-{{- if not (and (hasKey . "retentionDays") (hasKey . "schedule") (hasKey . "verificationSchedule") (.jobs).ttlSecondsAfterFinished) -}}
+{{- if not (and (hasKey . "schedule") (hasKey . "verificationSchedule") (.jobs).ttlSecondsAfterFinished) -}}
 {{- fail "backup: its default values are missing, because --reuse-values keeps those of an older chart. Use --reset-then-reuse-values" -}}
 {{- end -}}
 {{- if not .url -}}
@@ -65,7 +65,9 @@ ca-file = "/etc/bloodraven/mysql-ca/ca.crt"
 group = {{ include "mysql-group.group" . | toJson }}
 key-file = "/etc/bloodraven/key"
 job-template-file = "/etc/bloodraven/job.json"
+{{- if not (kindIs "invalid" $own.retentionDays) }}
 retention-days = {{ int64 $own.retentionDays }}
+{{- end }}
 site-volume-bytes = {{ include "mysql-group.bytes" .Values.mysql.storage.size }}
 {{- if (.Values.encryption).keySecret }}
 keyring-dir = "/run/keyring"

@@ -56,18 +56,25 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{/*
 Resolves the value `isolation` to YAML with its two booleans, `isNew` and `hadAccounts`. An installed group keeps its
-settings. So does one that is reinstalled on its retained data, which the accounts' Secret records. With existing Secrets
-the chart may be rendered without a cluster, and cannot know that the group is new.
+settings. So does one that is reinstalled on its retained data, which its retained Secrets show.
 */}}
 {{- define "mysql-group.isolation" -}}
+{{- $fullname := include "mysql-group.fullname" . -}}
 {{- $group := lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace (include "mysql-group.group" .) -}}
-{{- $retained := lookup "v1" "Secret" .Release.Namespace (printf "%s-accounts" (include "mysql-group.fullname" .)) -}}
+{{- $retained := lookup "v1" "Secret" .Release.Namespace (printf "%s-accounts" $fullname) -}}
 {{- $isNew := not (or $group $retained) -}}
 {{- $before := dig "metadata" "annotations" "bloodraven.shipstream.io/isolation" "{}" ($group | default $retained) | fromJson -}}
-{{- $default := and $isNew (not (or (.Values.accounts).existingSecret .Values.controllers.mysqlSecret)) -}}
+{{- if and $isNew (.Values.accounts).existingSecret -}}
+{{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "mysql-group.firstVolume" .) -}}
+{{- $isNew = false -}}
+{{- $own := lookup "v1" "Secret" .Release.Namespace (.Values.controllers.mysqlSecret | default (printf "%s-controllers" $fullname)) -}}
+{{- $_ := set $before "accounts" (hasKey (dig "metadata" "labels" (dict) $own) "bloodraven.shipstream.io/credentials-for") -}}
+{{- $_ := set $before "certificates" (and $before.accounts (not (empty (lookup "v1" "Secret" .Release.Namespace (printf "%s-authority" $fullname))))) -}}
+{{- end -}}
+{{- end -}}
 {{- $wanted := .Values.isolation | default dict -}}
-{{- $accounts := kindIs "bool" $wanted.accounts | ternary $wanted.accounts (or $before.accounts $default) -}}
-{{- $certificates := kindIs "bool" $wanted.certificates | ternary $wanted.certificates (or $before.certificates (and $default $accounts)) -}}
+{{- $accounts := kindIs "bool" $wanted.accounts | ternary $wanted.accounts (or $before.accounts $isNew) -}}
+{{- $certificates := kindIs "bool" $wanted.certificates | ternary $wanted.certificates (or $before.certificates (and $isNew $accounts)) -}}
 {{- if and $certificates (not $accounts) -}}
 {{- fail "isolation.certificates needs isolation.accounts=true, because the shared passwords must not be sent to servers that a group certifies itself" -}}
 {{- end -}}
@@ -187,6 +194,13 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- range $names -}}
 {{- if gt (len (printf "%s-%s" (include "mysql-group.group" $) .)) $longest -}}
 {{- fail (printf "%s-%s is too long for pod and Service names: the limit is %d characters" (include "mysql-group.group" $) . $longest) -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.controllers.mysqlSecret (include "mysql-group.isolation" . | fromYaml).accounts -}}
+{{- with lookup "v1" "Secret" .Release.Namespace .Values.controllers.mysqlSecret -}}
+{{- if ne (dig "metadata" "labels" "bloodraven.shipstream.io/credentials-for" "" .) (include "mysql-group.group" $) -}}
+{{- fail (include "mysql-group.unlabelledSecret" $) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- $space := .Values.controllers.namespace | default .Release.Namespace -}}

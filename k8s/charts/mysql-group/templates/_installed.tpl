@@ -3,14 +3,6 @@
 {{- $found := lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace (include "mysql-group.group" .) -}}
 {{- $installed := dict -}}
 {{- range dig "spec" "sites" (list) $found }}{{ $_ := set $installed .name .role }}{{ end -}}
-{{- /*
-Argo CD renders without a cluster, where even the ConfigMap that every namespace has is missing. The group may then be one
-that release 0.4.0 installed with its default sites.
-*/ -}}
-{{- $hasDefaultSites := eq (toJson .Values.sites) `[{"name":"iad"},{"name":"pdx"},{"name":"ord"}]` -}}
-{{- if and $hasDefaultSites (.Values.accounts).existingSecret (not $found) -}}
-{{- if not (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") }}{{ $_ := set $installed "ord" "DisasterRecovery" }}{{ end -}}
-{{- end -}}
 {{- $roles := dict -}}
 {{- range .Values.sites }}{{ $_ := set $roles .name (.role | default (get $installed .name) | default "PrimaryCandidate") }}{{ end -}}
 {{- toJson $roles -}}
@@ -43,4 +35,64 @@ would remove them in an upgrade without the values file.
 {{- if $fields }}{{ $_ := set $kept $section $fields }}{{ end -}}
 {{- end -}}
 {{- toJson $kept -}}
+{{- end -}}
+
+{{/* Not empty if the group has NetworkPolicies. By default a new one has, and an installed one keeps its setting. */}}
+{{- define "mysql-group.hasPolicies" -}}
+{{- if kindIs "bool" (.Values.networkPolicies).enabled -}}
+{{- ternary "true" "" .Values.networkPolicies.enabled -}}
+{{- else if not (lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace (include "mysql-group.group" .)) }}true
+{{- else if lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "mysql-group.fullname" .) }}true
+{{- end -}}
+{{- end -}}
+
+{{/* The name of a volume that exists if the group is installed on retained data. */}}
+{{- define "mysql-group.firstVolume" -}}
+data-{{ include "mysql-group.fullname" . }}-{{ (first .Values.sites).name }}-0
+{{- end -}}
+
+{{/* What a render without a cluster assumes about an installed group, as a YAML list. See _shared.tpl. */}}
+{{- define "mysql-group.assumptions" -}}
+{{- $name := include "mysql-group.group" . -}}
+{{- $group := printf "shipstream.io/v1alpha1, mysqlfailovergroups, %q" $name -}}
+{{- $isolation := include "mysql-group.isolation" . | fromYaml -}}
+{{- if not (kindIs "bool" (.Values.networkPolicies).enabled) }}
+- when: [{{ $group }}]
+  then: [[networking.k8s.io/v1, networkpolicies, {{ include "mysql-group.fullname" . }}]]
+  problem: the installed group has no NetworkPolicies. Set networkPolicies.enabled to true to add them, or to false
+{{- end }}
+{{- /* The default sites of release 0.4.0. Any other list had to name its roles. */}}
+{{- if eq (toJson .Values.sites) `[{"name":"iad"},{"name":"pdx"},{"name":"ord"}]` }}
+- when: [{{ $group }}, /spec/sites/2/role, DisasterRecovery]
+  then: []
+  problem: the installed site ord is a DisasterRecovery site. List the sites with their roles in the value sites
+{{- end }}
+{{- if $isolation.certificates }}
+- when: [{{ $group }}]
+  then: [[{{ $group }}, /spec/credentials/mysqlCASecret]]
+  problem: the installed group has no CA of its own, which cannot be changed. Set isolation.certificates to false
+{{- end }}
+{{- $accounts := printf "v1, secrets, %q" (include "mysql-group.mysqlSecret" .) }}
+{{- if not $isolation.accounts }}
+{{- else if .Values.controllers.mysqlSecret }}
+- when: [{{ $accounts }}]
+  then: [[{{ $accounts }}, /metadata/labels/bloodraven.shipstream.io~1credentials-for, {{ $name | quote }}]]
+  problem: {{ include "mysql-group.unlabelledSecret" . | quote }}
+{{- else if not (.Values.accounts).resetPasswords }}
+{{- /* `kubectl apply` creates a new group's volumes and pods before the Job runs, but no pod gets an address without its Secrets. */}}
+{{- $server := printf "%s-%s" (include "mysql-group.fullname" .) (first .Values.sites).name }}
+- when: [v1, pods, {{ $server }}-0, /status/podIP]
+  then: [[{{ $accounts }}]]
+  problem: &passwords >-
+    the group has data, but no passwords of its own. If it uses the controllers' shared ones, set isolation.accounts to false.
+    Otherwise put them in a Secret, and set controllers.mysqlSecret
+- when: [v1, persistentvolumeclaims, {{ include "mysql-group.firstVolume" . }}]
+  then: [[{{ $accounts }}], [apps/v1, statefulsets, {{ $server }}]]
+  problem: *passwords
+{{- end }}
+{{- end -}}
+
+{{- define "mysql-group.unlabelledSecret" -}}
+controllers.mysqlSecret: the Secret {{ .Values.controllers.mysqlSecret }} lacks the label bloodraven.shipstream.io/credentials-for={{ include "mysql-group.group" . }}.
+{{- " " }}Add it if only this group uses the Secret. Otherwise remove the value to get generated passwords, or set isolation.accounts to false to share them
 {{- end -}}

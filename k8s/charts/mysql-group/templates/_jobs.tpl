@@ -31,7 +31,7 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "mysql-group.jobName" . | quote }}
     namespace: {{ .root.Release.Namespace | quote }}
-{{- if (.root.Values.networkPolicies).enabled }}
+{{- if include "mysql-group.hasPolicies" .root }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -109,7 +109,9 @@ A list of the mysqld arguments that follow the container's memory. Takes a dict 
 - name: exporter
   image: {{ include "mysql-group.image" (dict "image" .Values.exporter.image) | quote }}
   imagePullPolicy: {{ .Values.exporter.image.pullPolicy | quote }}
-  args: {{- concat (list "--mysqld.address=127.0.0.1:3306" "--mysqld.username=bloodraven_exporter") (.Values.exporter.extraArgs | default list) | toYaml | nindent 4 }}
+  {{- /* The connection stays in the pod, and the certificate is not for its address. */}}
+  {{- $tls := ternary (list) (list "--tls.insecure-skip-verify") (not .Values.application.requireTls) }}
+  args: {{- concat (list "--mysqld.address=127.0.0.1:3306" "--mysqld.username=bloodraven_exporter") $tls (.Values.exporter.extraArgs | default list) | toYaml | nindent 4 }}
   env:
     - name: MYSQLD_EXPORTER_PASSWORD
       valueFrom:

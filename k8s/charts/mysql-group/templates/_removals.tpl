@@ -1,56 +1,34 @@
 {{/* The values that an upgrade must not drop by omission, each with what would be lost and how to turn it off. */}}
 {{- define "mysql-group.protectedValues" -}}
 accounts.existingSecret: [the accounts' passwords and replace them with generated ones, ""]
+application.requireTls: [the requirement that applications use TLS, false]
 backup.enabled: [the backups and the archive of the binary log, false]
 cache.enabled: [the caches, false]
+cache.existingSecret: [the caches' password and replace it with a generated one, ""]
 certificates.certManager: [the renewal of the certificates, false]
 controllers.mysqlSecret: [the controllers' passwords and replace them with others, ""]
-networkPolicies.enabled: [the NetworkPolicies, false]
+mysql.settings: [the servers' settings at the next rollout, {}]
 proxy.enabled: [the proxy and its Service, false]
 serviceMonitor.enabled: [the metrics that alerts need, false]
+spec.dns:
+  - the updates of the DNS record
+  - advice: |-
+      first run: kubectl --namespace {{ .Release.Namespace }} patch mysqlfailovergroup {{ include "mysql-group.group" . }} --type merge --patch '{"spec":{"dns":null}}'
 verify.schedule: [the scheduled comparison of the sites' data, ""]
-{{- end -}}
-
-{{/* The protected values that are in use, separated by commas. The next upgrade finds them in an annotation. */}}
-{{- define "mysql-group.valuesInUse" -}}
-{{- $inUse := list -}}
-{{- range $path, $_ := include "mysql-group.protectedValues" . | fromYaml -}}
-{{- $value := $.Values -}}
-{{- range splitList "." $path }}{{ $value = index ($value | default dict) . }}{{ end -}}
-{{- if $value }}{{ $inUse = append $inUse $path }}{{ end -}}
-{{- end -}}
-{{- join "," $inUse -}}
-{{- end -}}
-
-{{/*
-Refuses values that omit one that the release uses. Helm resets all omitted values as soon as an upgrade is given any. Takes a dict of
-`root` and `inUse`, the list of their paths.
-*/}}
-{{- define "mysql-group.checkRemovals" -}}
-{{- $lost := list -}}
-{{- range $path, $about := include "mysql-group.protectedValues" .root | fromYaml -}}
-{{- $value := $.root.Values -}}
-{{- range splitList "." $path }}{{ $value = index ($value | default dict) . }}{{ end -}}
-{{- if and (has $path $.inUse) (kindIs "invalid" $value) -}}
-{{- $lost = append $lost (printf "  %s. If you intend that, set %s: %s" (first $about) $path (last $about | toJson)) -}}
-{{- end -}}
-{{- end -}}
-{{- with $lost -}}
-{{- fail (printf "nothing was changed, because these values would remove:\n%s\nOtherwise pass the release's values file with --values. To write it, run: helm get values %s --output yaml --namespace %s" (join "\n" .) $.root.Release.Name $.root.Release.Namespace) -}}
-{{- end -}}
 {{- end -}}
 
 {{/* Refuses an upgrade that would remove a part of the group, or start an older MySQL on the primary's data. Takes a dict of `root` and `found`. */}}
 {{- define "mysql-group.checkUpgrade" -}}
 {{- $root := .root -}}
 {{- $inUse := dig "metadata" "annotations" "bloodraven.shipstream.io/values-in-use" "" .found | splitList "," -}}
+{{- if not (dig "spec" "dns" "" .found) }}{{ $inUse = without $inUse "spec.dns" }}{{ end -}}
 {{- /* Release 0.4.0 wrote no annotation, so its largest parts are found by their objects. */ -}}
 {{- if dig "spec" "dragonfly" "enabled" false .found }}{{ $inUse = append $inUse "cache.enabled" }}{{ end -}}
 {{- range $path, $name := dict "backup.enabled" (include "mysql-group.archiver" $root) "proxy.enabled" (printf "%s-proxy" (include "mysql-group.fullname" $root)) -}}
 {{- $account := lookup "v1" "ServiceAccount" $root.Release.Namespace $name -}}
 {{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $account) $root.Release.Name }}{{ $inUse = append $inUse $path }}{{ end -}}
 {{- end -}}
-{{- include "mysql-group.checkRemovals" (dict "root" $root "inUse" $inUse) -}}
+{{- include "shared.checkRemovals" (dict "root" $root "protected" (include "mysql-group.protectedValues" $root) "inUse" $inUse) -}}
 {{- /* Only the primary counts: to abandon an upgrade that has reached only replicas, they are given empty volumes. */ -}}
 {{- $primary := dig "status" "activeSite" "" .found | default (dig "metadata" "annotations" "bloodraven.shipstream.io/last-failover-target" "" .found) -}}
 {{- $image := $root.Values.mysql.image -}}

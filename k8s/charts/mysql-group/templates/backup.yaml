@@ -83,7 +83,7 @@ spec:
   selector: {{- toYaml $selector | nindent 4 }}
   ports:
     - {name: metrics, port: 8080, targetPort: metrics}
-{{- if (.Values.networkPolicies).enabled }}
+{{- if include "mysql-group.hasPolicies" . }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -99,7 +99,7 @@ spec:
         - podSelector:
             matchLabels: {{- include "mysql-group.selector" . | nindent 14 }}
     - ports: [{port: 8080}]
-      {{- with .Values.networkPolicies.metricsFrom }}
+      {{- with (.Values.networkPolicies).metricsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
   egress: [{}]

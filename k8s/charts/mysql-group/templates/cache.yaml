@@ -10,20 +10,6 @@
 {{- fail (printf "cache.dragonfly.maxMemory: Dragonfly does not start with less than 256 MiB for each thread; set it to %d or more" (mul 256 .threads)) -}}
 {{- end -}}
 {{- end -}}
-{{- if not .Values.cache.existingSecret }}
-{{- $name := include "mysql-group.cacheSecret" . }}
-{{- $data := dig "data" (dict) (lookup "v1" "Secret" .Release.Namespace $name) }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name | quote }}
-  labels:
-    {{- $labels | nindent 4 }}
-    bloodraven.shipstream.io/credentials-for: {{ $group | quote }}
-data:
-  password: {{ get $data "password" | default (randAlphaNum 32 | b64enc) | quote }}
-{{- end }}
 ---
 # The Service for the cache master.
 apiVersion: v1
@@ -156,6 +142,18 @@ spec:
             {{- end }}
           ports:
             - {name: cache, containerPort: 6379}
+          {{- if not $isRolling }}
+          # Delays the shutdown while the server accepts writes, so that the controllers can move the master. The command changes nothing.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - /bin/sh
+                  - -c
+                  - |
+                    export REDISCLI_AUTH="${PASSWORD:-$DFLY_requirepass}"; cli=$(command -v valkey-cli || command -v redis-cli); n=0
+                    while [ $((n += 1)) -le 40 ] && [ "$(timeout 3 "$cli" PERSIST bloodraven-prestop)" = 0 ]; do sleep 0.5; done
+          {{- end }}
           readinessProbe:
             tcpSocket: {port: cache}
             periodSeconds: 5

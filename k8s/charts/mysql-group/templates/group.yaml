@@ -54,7 +54,7 @@
 {{- $_ := set $spec "credentials" . -}}
 {{- $_ := set $record "bloodraven.shipstream.io/isolation" (pick (include "mysql-group.isolation" $ | fromYaml) "accounts" "certificates" | toJson) -}}
 {{- end -}}
-{{- with include "mysql-group.valuesInUse" . -}}
+{{- with include "shared.valuesInUse" (dict "root" . "protected" (include "mysql-group.protectedValues" .)) -}}
 {{- $_ := set $record "bloodraven.shipstream.io/values-in-use" . -}}
 {{- end -}}
 {{- with include "mysql-group.wasInstalledEncrypted" . -}}

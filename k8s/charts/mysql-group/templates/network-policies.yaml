@@ -1,4 +1,4 @@
-{{- if (.Values.networkPolicies | default dict).enabled }}
+{{- if include "mysql-group.hasPolicies" . }}
 {{- /*
 Egress is not restricted: the write lease depends on the API server and on the sidecars at every site, which
 may be anywhere.
@@ -28,7 +28,7 @@ spec:
           podSelector:
             matchLabels:
               app.kubernetes.io/part-of: bloodraven-controllers
-        {{- with .Values.networkPolicies.peersFrom }}
+        {{- with (.Values.networkPolicies).peersFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     {{- if (.Values.backup).enabled }}
@@ -38,8 +38,13 @@ spec:
             matchLabels:
               {{- include "mysql-group.backupSelector" . | nindent 14 }}
     {{- end }}
+    {{- range .Values.extraContainers }}
+    {{- range .ports }}
+    - ports: [{port: {{ int .containerPort }}, protocol: {{ .protocol | default "TCP" }}}]
+    {{- end }}
+    {{- end }}
     - ports: [{port: 8080}{{ if (.Values.exporter).enabled }}, {port: 9104}{{ end }}]
-      {{- with .Values.networkPolicies.metricsFrom }}
+      {{- with (.Values.networkPolicies).metricsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
   egress: [{}]

@@ -141,7 +141,7 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
-{{- if (.Values.networkPolicies).enabled }}
+{{- if include "mysql-group.hasPolicies" . }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -153,7 +153,7 @@ spec:
   ingress:
     - ports: [{port: 3306}]
     - ports: [{port: 8080}]
-      {{- with .Values.networkPolicies.metricsFrom }}
+      {{- with (.Values.networkPolicies).metricsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
   egress: [{}]

@@ -67,7 +67,7 @@ subjects:
   {{- end }}
 {{- end }}
 ---
-# The topology manager logs in to the source of a standby.
+# The topology manager logs in to the source of a standby, and stores its CA at the first contact.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -77,7 +77,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [{{ include "mysql-group.sourceSecret" . | quote }}]
-    verbs: [get]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -92,6 +92,9 @@ spec:
             {{- if ($.Values.accounts).resetPasswords }}
             - {name: RESET_PASSWORDS, value: "true"}
             {{- end }}
+            {{- if eq (toString $.Values.controllers.requireTls) "false" }}
+            - {name: TLS_OPTION, value: NONE}
+            {{- end }}
             - {name: CONTROLLER_USER, value: {{ $.Values.controllers.mysqlUser | quote }}}
             - {name: REPLICATION_USER, value: {{ $.Values.controllers.replicationUser | quote }}}
             - {name: APP_DATABASE, value: {{ $.Values.application.database | quote }}}

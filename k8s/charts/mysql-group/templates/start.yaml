@@ -23,6 +23,9 @@ host_cache_size = 0
 ssl_ca = /etc/bloodraven/mysql-ca/ca.crt
 ssl_cert = /etc/mysql-certificate/tls.crt
 ssl_key = /etc/mysql-certificate/tls.key
+{{- if .Values.application.requireTls }}
+require_secure_transport = ON
+{{- end }}
 # Every server starts read-only. Only a controller makes it writable.
 super_read_only = ON
 event_scheduler = ON

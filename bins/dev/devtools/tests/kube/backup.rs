@@ -35,7 +35,7 @@ fn job_template(objects: &[Value]) -> Value {
 #[test]
 fn backups_only_add_objects() {
     // Nothing is random with these.
-    let fixed = "accounts.existingSecret=a,certificates.certManager=true";
+    let fixed = "accounts.existingSecret=a,certificates.certManager=true,networkPolicies.enabled=false";
     let before = render_objects("mysql-group", &[fixed, "backup=null"]);
     assert!(before == render_objects("mysql-group", &[fixed]));
     assert!(!json!(before).to_string().contains("archiver"));

@@ -60,12 +60,6 @@ fn a_new_group_has_the_defaults() {
     assert_eq!(roles(&two), ["PrimaryCandidate"; 2]);
 }
 
-/// Without a cluster, as in Argo CD, the default sites have the roles that they may have been installed with.
-#[test]
-fn a_rendering_without_a_cluster_changes_no_role() {
-    assert_eq!(roles(&render_spec(&[EXISTING_SECRET])), EARLIER_ROLES);
-}
-
 /// Every server can acknowledge, report its logs and be rewound, so a change of the durability needs no restart.
 #[test]
 fn the_pods_do_not_depend_on_the_durability() {

@@ -9,6 +9,7 @@ mod encryption;
 mod manual;
 mod objects;
 mod pods;
+mod protection;
 mod removals;
 mod settings;
 mod sql;

@@ -6,7 +6,12 @@ use crate::{helm, text};
 
 const CACHE: &str = "cache.enabled=true";
 
+/// The objects of a chart, without those of the Job that stands in for Helm's lookups.
 pub(crate) fn render_objects(chart: &str, values: &[&str]) -> Vec<Value> {
+    render_with_presync(chart, values).0
+}
+
+pub(crate) fn render_with_presync(chart: &str, values: &[&str]) -> (Vec<Value>, Vec<Value>) {
     let output = helm(
         &["template", "orders", "--kube-version=1.29.0"],
         [chart, "shop"],
@@ -15,7 +20,8 @@ pub(crate) fn render_objects(chart: &str, values: &[&str]) -> Vec<Value> {
     assert!(output.status.success(), "{values:?}: {}", text(&output.stderr));
     let rendered = text(&output.stdout);
     let objects = rendered.split("\n---\n").filter(|object| object.contains("\nkind: "));
-    objects.map(|object| serde_saphyr::from_str(object).unwrap()).collect()
+    let objects = objects.map(|object| serde_saphyr::from_str(object).unwrap());
+    objects.partition(|object: &Value| object["metadata"]["labels"]["app.kubernetes.io/name"] != "bloodraven-presync")
 }
 
 /// The pod templates of a chart's Deployments and StatefulSets.
@@ -195,18 +201,16 @@ fn only_peers_reach_the_sidecars() {
     assert_eq!(ports, [3306, 8080]);
 }
 
-/// A new group renders on a cluster where it cannot read the controllers' CA, which a group that shares the CA needs.
+/// A new group needs no key of the controllers' release, which a group that shares its CAs does.
 #[test]
 fn a_new_group_needs_no_key_of_the_controllers() {
-    let connected = [
-        "template",
-        "orders",
-        "--api-versions=shipstream.io/v1alpha1/MysqlFailoverGroup",
-    ];
-    let own = helm(&connected, ["mysql-group", "shop"], &[]);
-    assert!(own.status.success(), "{}", text(&own.stderr));
-    let shared = helm(&connected, ["mysql-group", "shop"], &["isolation.certificates=false"]);
-    assert!(text(&shared.stderr).contains("bloodraven-sidecar-authority"));
+    for (value, is_needed) in [
+        ("isolation.certificates=auto", false),
+        ("isolation.certificates=false", true),
+    ] {
+        let hooks = json!(render_with_presync("mysql-group", &[value]).1).to_string();
+        assert_eq!(hooks.contains("bloodraven-sidecar-authority"), is_needed, "{value}");
+    }
 }
 
 pub(crate) const TWO_SITES: &str =

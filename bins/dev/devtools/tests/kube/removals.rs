@@ -33,11 +33,15 @@ async fn an_upgrade_takes_nothing_away_by_omission() {
     assert_removal_is_explicit(
         &server,
         CONTROLLERS,
-        &["prometheusRule.enabled=true,serviceMonitor.enabled=true,allNamespaces=true"],
+        &[
+            "prometheusRule.enabled=true,serviceMonitor.enabled=true,allNamespaces=true,nodeTaints=true,nats.existingSecret=nats",
+        ],
         &[
             ("prometheusRule.enabled", "false"),
             ("serviceMonitor.enabled", "false"),
             ("allNamespaces", "false"),
+            ("nodeTaints", "false"),
+            ("nats.existingSecret", ""),
         ],
     );
     assert_removal_is_explicit(
@@ -52,6 +56,7 @@ async fn an_upgrade_takes_nothing_away_by_omission() {
         ],
     );
     the_parts_of_an_earlier_release_are_found(&server);
+    settings_and_dns_are_protected(&server);
     an_older_image_is_refused(&server);
     server.lab.down().unwrap();
 }
@@ -73,6 +78,16 @@ fn the_parts_of_an_earlier_release_are_found(server: &ApiServer) {
         error.contains("backup.enabled") && error.contains("proxy.enabled"),
         "{error}"
     );
+}
+
+fn settings_and_dns_are_protected(server: &ApiServer) {
+    let sites = "sites[0].name=iad,sites[0].lbIP=192.0.2.1,sites[1].name=pdx,sites[1].lbIP=192.0.2.2";
+    let upgrade = |values: &str| server.install("named", GROUP, &[sites, values]);
+    upgrade("mysql.settings.sql_mode=ANSI,spec.dns.hostname=db.example.com").unwrap();
+    let error = upgrade(UNRELATED).unwrap_err();
+    assert!(error.contains("set mysql.settings: {}"), "{error}");
+    server.follow_notes(&error.replace("first run: ", "\n"));
+    upgrade("mysql.settings.sql_mode=ANSI").unwrap();
 }
 
 fn an_older_image_is_refused(server: &ApiServer) {

@@ -97,3 +97,14 @@ async fn a_grant_covers_exactly_one_database() {
     }
     lab.down().unwrap();
 }
+
+/// The accounts that log in over the network are created with a TLS requirement.
+#[test]
+fn network_accounts_need_tls() {
+    let root = tempfile::tempdir().unwrap();
+    assert!(start(root.path(), "9.7.0").status.success());
+    let statements = fs::read_to_string(root.path().join("run/start/first.sql")).unwrap();
+    let secured = statements.lines().filter(|line| line.ends_with("REQUIRE SSL;"));
+    let users: Vec<_> = secured.filter_map(|line| line.split('\'').nth(1)).collect();
+    assert_eq!(users, ["bloodraven", "replication"]);
+}
