@@ -50,7 +50,10 @@ system_tests_in_containers() {
         system_test 8 'split-brain experiment' cargo xtask chaos split-brain
         ;;
     10) system_test 30 'encryption on Kubernetes' cargo xtask cluster test --encryption ;;
-    0) system_test 20 'caches on Kubernetes' cargo xtask cluster test --cache ;;
+    0)
+        system_test 20 'caches on Kubernetes' cargo xtask cluster test --cache
+        system_test 15 "Argo CD's manner on Kubernetes" cargo xtask cluster test --secrets
+        ;;
     # `chaos` selects one of its 20 parts by the turn too. Every third turn reaches them all, as 3 and 20 are coprime.
     *) system_test 25 'chaos' cargo xtask chaos --jobs "$chaos_jobs" ;;
     esac

@@ -103,6 +103,22 @@ impl Client {
         capture_stdout(&mut command).map(drop)
     }
 
+    /// Renders a chart without access to the cluster, and applies the result.
+    ///
+    /// # Errors
+    /// When helm or the API server refuses it.
+    pub(super) fn render_and_apply(&self, release: &str, chart: &str, values: &[String]) -> anyhow::Result<()> {
+        let mut command = self.command(&self.helm);
+        command
+            .args(["template", release])
+            .arg(self.charts.join(chart))
+            .args(value_flags(values));
+        let mut file = tempfile::NamedTempFile::new()?;
+        file.write_all(capture_stdout(&mut command)?.as_bytes())?;
+        self.kubectl(&["apply", "--filename", &file.path().to_string_lossy()])
+            .map(drop)
+    }
+
     /// Uninstalls a release and waits until its objects are gone.
     ///
     /// # Errors

@@ -183,23 +183,32 @@ impl Group<'_> {
 
     /// Runs `doctor`, and a rollout that checks the guards, as `root` through the ports that they forward.
     pub(super) fn inspect_as_root(self) -> anyhow::Result<String> {
-        let secret = format!("mysql-{GROUP}-accounts");
-        let template = r#"-o=go-template={{index .data "root-password" | base64decode}}"#;
-        let password = self.0.kubectl(&["get", "secret", &secret, template])?;
         for verb in ["doctor", "rollout"] {
-            let (input, mut pipe) = std::io::pipe().context("creating a pipe")?;
-            pipe.write_all(password.as_bytes())?;
-            drop(pipe);
-            let arguments = [verb, GROUP, "--user=root", "--password-file=/dev/stdin"];
-            let output = self.0.plugin(&arguments).stdin(input).output()?;
-            let text = [output.stdout, output.stderr].concat();
-            ensure!(
-                output.status.success(),
-                "{verb} failed: {}",
-                String::from_utf8_lossy(&text)
-            );
+            let (has_succeeded, output) = self.run_as_root(verb)?;
+            ensure!(has_succeeded, "{verb} failed: {output}");
         }
         Ok(String::new())
+    }
+
+    /// Returns whether a verb of the plugin has succeeded, and its output.
+    pub(super) fn run_as_root(self, verb: &str) -> anyhow::Result<(bool, String)> {
+        let secret = self.0.kubectl(&[
+            "get",
+            "pod",
+            &pod(&self.primary()?),
+            "-o=jsonpath={.spec.volumes[?(@.name=='accounts')].secret.secretName}",
+        ])?;
+        let template = r#"-o=go-template={{index .data "root-password" | base64decode}}"#;
+        let password = self.0.kubectl(&["get", "secret", &secret, template])?;
+        let (input, mut pipe) = std::io::pipe().context("creating a pipe")?;
+        pipe.write_all(password.as_bytes())?;
+        drop(pipe);
+        let arguments = [verb, GROUP, "--user=root", "--password-file=/dev/stdin"];
+        let output = self.0.plugin(&arguments).stdin(input).output()?;
+        Ok((
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        ))
     }
 
     /// Checks that `action` moves the primary by exactly one planned failover, and by no emergency failover.

@@ -49,6 +49,17 @@ pub(super) fn rotate_password(client: &Client) -> anyhow::Result<()> {
     alter("DISCARD OLD PASSWORD").map(drop)
 }
 
+/// Runs the statement that `doctor` advises for the accounts of an earlier release.
+pub(super) fn require_tls(client: &Client) -> anyhow::Result<()> {
+    let group = Group(client);
+    let report = group.run_as_root("doctor")?.1;
+    let advice = report.lines().find_map(|line| line.split_once("run on the primary: "));
+    let Some((_, statement)) = advice else {
+        bail!("doctor does not report the accounts without TLS: {report}")
+    };
+    client.kubectl(&as_root(&pod(&group.primary()?), statement)).map(drop)
+}
+
 fn as_root<'a>(pod: &'a str, sql: &'a str) -> [&'a str; 8] {
     ["exec", pod, "--container=mysql", "--", "/bin/sh", "-c", AS_ROOT, sql]
 }

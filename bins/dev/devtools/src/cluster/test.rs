@@ -3,6 +3,7 @@
 mod cache;
 mod encryption;
 mod guides;
+mod manners;
 mod restore;
 mod standby;
 
@@ -28,6 +29,7 @@ const CRD_NAME: &str = "mysqlfailovergroups.shipstream.io";
 const NO_COOLDOWN: &str = "spec.failoverCooldown=0s";
 /// The value that adds the proxies. The rollout after it creates their account.
 const WITH_PROXY: &str = "proxy.enabled=true";
+const WITH_POLICIES: &str = "networkPolicies.enabled=true";
 /// Changes the servers' memory and adds the account of `verify`, and lets a hook restart the servers for both.
 const WITH_ROLLOUT: [&str; 3] = [
     "rollout.afterUpgrade=true",
@@ -81,7 +83,9 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         None if options.cache => steps.test_cache(),
         None if options.standby => steps.test_standby(),
         None if options.outages => steps.measure_outages(),
+        None if options.secrets => steps.test_rendered_installation(),
         None => steps.test_guides(),
+        Some(checkout) if options.secrets => steps.test_upgrade_with_own_secrets(checkout),
         Some(checkout) => steps.test_upgraded_group(&steps.test_upgrade(checkout)?),
     }
 }
@@ -244,13 +248,20 @@ impl<'a> Steps<'a> {
             })?;
         }
         self.measure(&writer, "the installation is hardened", || {
-            self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true"])?;
+            self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true", WITH_POLICIES])?;
             self.client
                 .kubectl(&["delete", "pod", "--selector=app.kubernetes.io/component=nats"])?;
             self.install_group(
                 mysql,
-                &[NO_COOLDOWN, WITH_PROXY, "isolation.accounts=true", restore::DISABLED],
+                &[
+                    NO_COOLDOWN,
+                    WITH_PROXY,
+                    "isolation.accounts=true",
+                    WITH_POLICIES,
+                    restore::DISABLED,
+                ],
             )?;
+            secrets::require_tls(self.client)?;
             group.roll_out()
         })?;
         // The last values have no backups.

@@ -48,6 +48,26 @@ impl Steps<'_> {
             manual.run_block(UPGRADE, 0, "")?;
             self.check_sessions()
         })?;
+        self.measure(writer, "the master moved before its pod stopped", || {
+            let losses = || {
+                self.client.kubectl(&[
+                    "get",
+                    "events",
+                    "--field-selector=reason=DragonflySessionsLost",
+                    "-o=jsonpath={.items[*].metadata.uid}",
+                ])
+            };
+            let (master, earlier) = (group.field("{.status.dragonfly.activeSite}")?, losses()?);
+            self.client
+                .kubectl(&["delete", "pod", &format!("cache-{GROUP}-{master}-0")])?;
+            ensure!(
+                group.field("{.status.dragonfly.activeSite}")? != master,
+                "the pod stopped as the master"
+            );
+            self.check_sessions()?;
+            ensure!(losses()? == earlier, "the master was replaced without a takeover");
+            Ok(())
+        })?;
         ensure!(
             group.field(runs)? == before,
             "a change to the caches moved the MySQL primary"
@@ -72,7 +92,7 @@ impl Steps<'_> {
 
     /// Sends a command through the cache's Service.
     fn query_master(&self, words: &[&str]) -> anyhow::Result<String> {
-        let template = "-o=go-template={{.data.password | base64decode}}";
+        let template = r#"-o=go-template={{index .data "app-password" | base64decode}}"#;
         let password = self
             .client
             .kubectl(&["get", "secret", &format!("mysql-{GROUP}-cache"), template])?;
@@ -87,7 +107,14 @@ impl Steps<'_> {
         ]);
         capture_stdout(
             command
-                .args(["-h", &format!("cache-{GROUP}"), "-a", &password])
+                .args([
+                    "-h",
+                    &format!("cache-{GROUP}"),
+                    "--user",
+                    "bloodraven-app",
+                    "-a",
+                    &password,
+                ])
                 .args(words),
         )
     }
