@@ -18,11 +18,11 @@ use bloodraven_failover::deadlines::ADMISSION_TIMEOUT;
 use bloodraven_failover::planned::spare_ackers::may_have_spares;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::command::ProbeGrant;
-use bloodraven_types::fact::Waiting;
+use bloodraven_types::fact::{self, Waiting};
 use bloodraven_types::{Command, Fact, Group, GroupKey};
 
 use self::end_lease::{Waits, end_lease};
-use self::spare_ackers::{ATTACH_TIMEOUT, Attachment};
+use self::spare_ackers::{ATTACH_TIMEOUT, Attachment, SURVEY_TIMEOUT};
 use self::survey::survey;
 use super::latest_probes::LatestProbes;
 use super::steps::Steps;
@@ -67,10 +67,11 @@ impl<P: Ports, B: Bus, K: Sidecars> TopologyManager<P, B, K> {
         loop {
             let (fact, group) = grant::probe_grant(&self.ctx, &self.bus, &self.sidecars, &given, cancel).await?;
             let Some(waiting) = wait_for_steps(&self.ctx.clock, &self.steps, &given.about.group).await else {
-                if self.attach_spare_ackers(&given, &group, &fact, cancel).await {
-                    continue;
+                match self.attach_spare_ackers(&given, &group, &fact, cancel).await {
+                    Ok(true) => continue,
+                    Ok(false) => return Ok(fact),
+                    Err(refused) => return Ok(Fact::Refused(refused)),
                 }
-                return Ok(fact);
             };
             if reported.as_ref() != Some(&waiting) {
                 if let Err(error) = self.bus.report_fact(&given.about, Fact::Waiting(waiting.clone())).await {
@@ -88,28 +89,28 @@ impl<P: Ports, B: Bus, K: Sidecars> TopologyManager<P, B, K> {
         group: &Group,
         fact: &Fact,
         cancel: &CancelFlag,
-    ) -> bool {
+    ) -> Result<bool, fact::Refused> {
         let (ctx, key, run) = (&self.ctx, &given.about.group, given.about.run_id);
-        let Fact::Granted(granted) = fact else { return false };
+        let Fact::Granted(granted) = fact else { return Ok(false) };
         let has_time = given.command.deadline.since(ctx.clock.now()) > ADMISSION_TIMEOUT / 2;
         if !has_time || !may_have_spares(group, &given.command.target) {
-            return false;
+            return Ok(false);
         }
         // The repeated checks refuse a command that was replaced, and its successor makes the attempt.
         if cancel.is_set() {
-            return !cancel.is_shutting_down();
+            return Ok(!cancel.is_shutting_down());
         }
         let has_tried = ctx
             .admissions
             .with_state(run, |seen| std::mem::replace(&mut seen.has_tried_spares, true));
         if has_tried {
-            return false;
+            return Ok(false);
         }
         let Some(target) = group.site(&given.command.target) else {
-            return false;
+            return Ok(false);
         };
         let pause = |time| self.steps.pause_convergence(key, ctx.clock.monotonic() + time);
-        pause(ATTACH_TIMEOUT);
+        pause(ATTACH_TIMEOUT + SURVEY_TIMEOUT);
         let attachment = Attachment {
             ctx,
             group,
@@ -118,13 +119,13 @@ impl<P: Ports, B: Bus, K: Sidecars> TopologyManager<P, B, K> {
             granted,
             cancel,
         };
-        let is_attached = Box::pin(attachment.run()).await;
-        pause(if is_attached {
-            SPARE_RETURN_DELAY
-        } else {
-            Duration::ZERO
-        });
-        true
+        if Box::pin(attachment.run()).await {
+            pause(SPARE_RETURN_DELAY);
+            return Ok(true);
+        }
+        let refusal = Box::pin(attachment.find_refusal()).await;
+        pause(Duration::ZERO);
+        refusal.map_or(Ok(true), Err)
     }
 }
 

@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use bloodraven_failover::durability;
 use bloodraven_failover::planned::spare_ackers;
+use bloodraven_failover::planned::termination::is_primary_terminating;
+use bloodraven_failover::repair::receiver::ReceiverFault;
 use bloodraven_failover::replica::{Desired, Mandate, RecordChange, Spare};
+use bloodraven_failover::view::points_to;
 use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, ServerAddress};
-use bloodraven_types::fact::Granted;
-use bloodraven_types::{Group, RunId, SiteSpec};
+use bloodraven_types::fact::{Granted, Refused};
+use bloodraven_types::{Group, Reason, RunId, SiteSpec};
 use futures::future::{BoxFuture, join_all, try_join_all};
 
 use crate::common::step_context::{CancelFlag, StepContext};
@@ -22,7 +25,7 @@ use crate::replica::{self, Pass, PassError};
 /// The limit for the whole attempt, which takes about 35 round trips. Writes continue meanwhile.
 pub(super) const ATTACH_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a site may take to show that it acknowledges. A slower one is neither moved nor counted on.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One attempt for a run whose checks have passed.
@@ -43,6 +46,37 @@ impl<P: Ports> Attachment<'_, P> {
             tracing::info!(group = %self.group.key, %error, "could not attach an acknowledger to the target before the fence");
         }
         matches!(outcome, Some(Ok(true)))
+    }
+
+    /// After a failed attempt, refuses a target that a spare has reached but cannot verify or log in to. The other replicas
+    /// would fare no better, and leave the new primary alone. That is still better than a primary that stops.
+    pub(super) async fn find_refusal(&self) -> Option<Refused> {
+        if is_primary_terminating(self.group) {
+            return None;
+        }
+        let ackers = (self.group.spec.sites.iter()).filter(|site| durability::is_acknowledging(self.group, &site.name));
+        let errors = ackers.map(|site| timeout(&self.ctx.clock, SURVEY_TIMEOUT, self.read_login_error(site)));
+        let detail = join_all(errors).await.into_iter().flatten().flatten().next()?;
+        Some(Refused {
+            reason: Reason::TargetUnhealthy,
+            detail,
+        })
+    }
+
+    async fn read_login_error(&self, site: &SiteSpec) -> Option<String> {
+        let mut session = self.open(site).await.ok()?;
+        let channels = session.observe().await.ok()?.channels;
+        self.ctx.sessions.put(session);
+        let channel = channels
+            .iter()
+            .find(|channel| points_to(channel, self.target) && ReceiverFault::of(channel) == ReceiverFault::Settings)?;
+        Some(format!(
+            "\"{}\" cannot replicate from \"{}\", which would be alone; check the replication account, and that the replicas' CA \
+             file covers that server: {}",
+            site.name,
+            self.target.name,
+            channel.io_error.as_ref()?
+        ))
     }
 
     async fn attach_all(&self) -> Result<bool, PassError> {

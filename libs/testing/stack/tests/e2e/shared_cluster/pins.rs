@@ -2,11 +2,12 @@
 
 use bloodraven_stack::Stack;
 use bloodraven_types::tls::{PINS_DIRECTORY_KEY, pin_key};
+use bloodraven_types::{Outcome, Reason};
 use serde_json::json;
 
 use super::{apply_accounts, remove_certificates, secret_value};
 use crate::fleet::fixture::*;
-use crate::support::patch_spec;
+use crate::support::{outcome_and_reason, patch_spec, run_failover};
 
 const SECRET: &str = "orders-mysql-ca";
 
@@ -27,6 +28,7 @@ async fn the_first_contact_pins_each_server() -> TestResult {
         &[
             &format!("CREATE USER admin IDENTIFIED BY '{password}'"),
             "GRANT ALL ON *.* TO admin",
+            "CREATE DATABASE my_app",
             "CREATE USER shop",
             "GRANT CONNECTION_ADMIN ON *.* TO shop",
             "GRANT SELECT ON my_app.* TO shop",
@@ -78,6 +80,22 @@ async fn the_first_contact_pins_each_server() -> TestResult {
     {
         stack.restart(component).await?;
     }
+    // A file that the kubelet has not refreshed yet must not leave the new primary alone.
+    let (stale, pinned) = (
+        stack.dir().join(&keys[1]),
+        secret_value(&stack, SECRET, &keys[1]).await?,
+    );
+    std::fs::copy(stack.dir().join(&keys[0]), &stale)?;
+    stack.wait_until_settled().await?;
+    let refused = run_failover(&stack, PDX).await?;
+    assert_eq!(
+        outcome_and_reason(&refused),
+        Some((Outcome::NotStarted, Some(Reason::TargetUnhealthy))),
+        "{refused:#?}"
+    );
+    std::fs::write(stale, pinned)?;
+    insert(&stack, IAD, 1).await?;
+    catch_up(&stack, ORD, IAD).await?;
     for (primary, key) in [(PDX, &keys[1]), (IAD, &keys[0])] {
         stack.wait_until_settled().await?;
         fail_over_to(&stack, primary).await?;
@@ -94,9 +112,7 @@ async fn the_first_contact_pins_each_server() -> TestResult {
     };
     wait_for_site(&stack, ORD, "a refused certificate", is_refused).await?;
     let refused = doctor().await?;
-    let (_, advice) = refused
-        .split_once("or its certificate, run: kubectl ")
-        .ok_or(refused.clone())?;
+    let (_, advice) = refused.split_once("To remove it: kubectl ").ok_or(refused.clone())?;
     let advice = advice.lines().next().unwrap_or_default().split(' ');
     stack
         .kubectl(Vec::from_iter(advice.map(|word| word.trim_matches('\''))))
