@@ -59,7 +59,7 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
             let reconciler = run_cache_reconciler(ctx.clone(), feed.subscribe(), read_password, report_pass);
             let (cancel, key) = (cancel.clone(), feed.latest().key.clone());
             tasks.spawn(name, async move {
-                cancel.run_until_cancelled(reconciler).await;
+                cancel.run_until_cancelled(Box::pin(reconciler)).await;
                 // The exporter cannot remove a series, and the last value of a deleted group would keep its alert firing.
                 metrics::gauge!(MASTER_UP, "namespace" => key.namespace.clone(), "group" => key.name.clone())
                     .set(f64::NAN);

@@ -13,9 +13,10 @@ use anyhow::Context;
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::planned::describe_unknown_site;
+use bloodraven_failover::view::work::active_reclone;
 use bloodraven_prerequisites::{Action, Finding, Need, Sql, Step, Survey, find_guard_needs, find_needs, steps};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{ConfigDuration, Group, SiteName};
+use bloodraven_types::{ConfigDuration, Group, SiteName, plugin};
 
 use crate::api::{Server, WriteOutcome};
 use crate::args::Kind;
@@ -125,7 +126,23 @@ async fn apply_plan(
     }
     sites.try_accounts(group, known).await?;
     let survey = |sites: &Sites| survey_needs(group, sites, known, options);
-    await_remaining_needs(group, sites, known, survey).await.map(Ok)
+    let error = match await_remaining_needs(group, sites, known, survey).await {
+        Ok(left) => return Ok(Ok(left)),
+        Err(error) => error,
+    };
+    // The controllers clone an empty server as soon as they can log in, which ends its sessions.
+    let now = server.group(&options.group).await?;
+    let Some(reclone) = active_reclone(&now) else {
+        return Err(error.context("all steps are done, but their result could not be checked; run prepare again"));
+    };
+    let finding = Finding::skipped(format!("the result, because {} is being cloned", reclone.site)).with_fix(format!(
+        "run prepare again when the clone has completed; see {}",
+        plugin!(group.key, "status")
+    ));
+    Ok(Ok(vec![Need {
+        finding,
+        steps: Vec::new(),
+    }]))
 }
 
 /// Installs this release's guard on every server that lacks it, except those of paused sites, and returns the exit

@@ -107,9 +107,9 @@ fn trust(options: &mut MysqlOptions, secret: &GroupSecret, group: &GroupKey) -> 
     };
     options.tls.mode = TlsMode::of_pin(Some(pinned));
     options.tls.advice = Some(format!(
-        "it does not match a CA that is pinned in the Secret {}; see {}",
+        "it does not match a CA that is pinned in the Secret {}; for the fix, run {}",
         secret.name,
-        plugin!(group, "prepare")
+        plugin!(group, "doctor", "--user", "root")
     ));
     // Settings that are derived from the controllers' own name a CA that has not signed these servers.
     let replicas = &mut options.replication_tls;

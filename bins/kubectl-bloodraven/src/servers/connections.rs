@@ -85,8 +85,8 @@ fn unreadable_site_finding(group: &Group, site: &SiteName, route: &Route, refusa
             .to_owned()
     } else {
         format!(
-            "check that the server is running ({}); if this machine reaches it at another address, pass --address \
-             {site}=HOST:PORT",
+            "unless the error names a fix, check that the server is running ({}); if this machine reaches it at another \
+             address, pass --address {site}=HOST:PORT",
             kubectl!(group.key.namespace, "get", "pods")
         )
     };

@@ -91,7 +91,8 @@ async fn find_or_pin(
         let removal = json!({ "data": { key: null } });
         let removal = kubectl!(namespace, "patch", "secret", name, "--patch", removal);
         let advice = format!(
-            "it does not match the CA that was pinned at the first contact. If you have replaced the server or its certificate, run: {removal}"
+            "it does not match the CA that was pinned at the first contact. If you have replaced the server or its certificate, remove the pin and \
+             then run prepare again. To remove it: {removal}"
         );
         return Ok(ClientTls {
             advice: Some(advice),

@@ -109,7 +109,7 @@ fn complete_commands(value: Value) -> Value {
         Value::Object(fields) => (fields.into_iter())
             .map(|(key, field)| (key, complete_commands(field)))
             .collect(),
-        other => other,
+        Value::Null | Value::Bool(_) | Value::Number(_) => value,
     }
 }
 

@@ -316,7 +316,7 @@ fn degraded_condition(group: &Group) -> ConditionState {
             silent => is(
                 "Degraded",
                 format!(
-                    "no site accepts writes; unreachable sites: {}",
+                    "no site is known to accept writes; unreachable sites: {}",
                     format_site_list(silent)
                 ),
             ),

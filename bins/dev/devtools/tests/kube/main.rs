@@ -1,6 +1,11 @@
 //! The Helm charts are linted, rendered with many values and validated by a real API server (`--dry-run=server`), and
 //! the alert rules are tested with promtool.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
 
 mod backup;
 mod caches;
