@@ -14,7 +14,7 @@ use bloodraven_types::enums::SiteRole;
 use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
-use kube::api::{ApiResource, DynamicObject, ListParams};
+use kube::api::{ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ use crate::exit;
 use crate::exposure;
 use crate::external_dns;
 use crate::failure::root_cause;
-use crate::pods::{self, Pod};
+use crate::pods::{Pod, site_pods};
 use crate::prepare::{is_managed, sort_by_severity};
 use crate::render;
 use crate::servers::args::Doctor;
@@ -231,24 +231,6 @@ fn collect_tolerations(site: &SiteName, pods: &[Pod], collected: &mut Vec<PodTol
             });
         }
     }
-}
-
-/// Lists the pods of one component at a site, using the site's selector or, if it has none, the default labels.
-pub(crate) async fn site_pods(
-    server: &Server,
-    group: &Group,
-    site: &SiteName,
-    program: &str,
-    own: &BTreeMap<String, String>,
-) -> Result<Vec<Pod>, kube::Error> {
-    let selector = if own.is_empty() {
-        let name = &group.key.name;
-        format!("app.kubernetes.io/name={program},app.kubernetes.io/instance={name},shipstream.io/site={site}")
-    } else {
-        let labels = own.iter().map(|(key, value)| format!("{key}={value}"));
-        labels.collect::<Vec<_>>().join(",")
-    };
-    pods::list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await
 }
 
 /// For each site whose cache flags are visible in its pod, whether they protect the cache from a restarted master.

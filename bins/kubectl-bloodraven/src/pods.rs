@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bloodraven_types::taints::Toleration;
+use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::apps;
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
@@ -255,6 +256,24 @@ fn requests_path(handler: &Value, path: &str) -> bool {
 /// The items of a list, which the API server leaves out when it is empty.
 pub(crate) fn items<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     value.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+}
+
+/// Lists the pods of one component at a site, using the site's selector or, if it has none, the default labels.
+pub(crate) async fn site_pods(
+    server: &Server,
+    group: &Group,
+    site: &SiteName,
+    program: &str,
+    own: &BTreeMap<String, String>,
+) -> Result<Vec<Pod>, kube::Error> {
+    let selector = if own.is_empty() {
+        let name = &group.key.name;
+        format!("app.kubernetes.io/name={program},app.kubernetes.io/instance={name},shipstream.io/site={site}")
+    } else {
+        let labels = own.iter().map(|(key, value)| format!("{key}={value}"));
+        labels.collect::<Vec<_>>().join(",")
+    };
+    list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await
 }
 
 #[cfg(test)]

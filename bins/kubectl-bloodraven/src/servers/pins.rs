@@ -24,7 +24,7 @@ use serde_json::json;
 use super::args::Access;
 use super::certificate_secrets::{SecretLocation, entry};
 use crate::api::Server;
-use crate::doctor::site_pods;
+use crate::pods::site_pods;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The ways to do without a Secret or a pin.

@@ -157,7 +157,10 @@ pub(crate) const CLIENTS: &[(&str, &[&str])] = &[
     ),
     ("domain", &["bloodraven-dns"]),
     ("axum", &["bloodraven-service", "kubectl-bloodraven"]),
-    ("tokio-rustls", &["bloodraven-sidecar-api", "bloodraven-mysql-proxy"]),
+    (
+        "tokio-rustls",
+        &["bloodraven-sidecar-api", "bloodraven-mysql-proxy", "bloodraven-mysql"],
+    ),
 ];
 
 impl Layer {
