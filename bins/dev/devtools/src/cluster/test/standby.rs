@@ -53,7 +53,8 @@ impl Steps<'_> {
         )?;
 
         let writer = &Writer::start(east, GROUP)?;
-        self.install_controllers(&["allNamespaces=true"])?;
+        // The chart refuses an upgrade that drops the hosts which the guide has allowed.
+        self.install_controllers(&["allNamespaces=true", "mysql.moreAllowedHosts={legacy.example.com}"])?;
         self.report(
             "a standby follows the group",
             add_standby(manual, east, west).with_context(|| west.diagnostics()),
