@@ -58,7 +58,7 @@ fn a_shared_place_is_a_warning_if_it_is_avoidable() {
     }
 }
 
-/// A group without backups is told how to get them.
+/// The finding for a group without backups names the value that enables them.
 #[test]
 fn missing_backups_are_a_finding() {
     let fix = check_backups_exist(&group(&json!({}))).and_then(|finding| finding.fix);
