@@ -18,6 +18,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("events.k8s.io", "events", ""),
     ("coordination.k8s.io", "leases", ""),
     ("externaldns.k8s.io", "dnsendpoints", ""),
+    ("discovery.k8s.io", "endpointslices", ""),
     ("batch", "jobs", ""),
     ("", "pods", ""),
     ("", "secrets", ""),

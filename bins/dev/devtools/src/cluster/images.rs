@@ -20,9 +20,10 @@ pub(super) const OLDER_MYSQL: &str = "mysql:8.4";
 /// Its stand-in: the later image, with MySQL 8.4 first on the search path.
 const OLDER_MYSQL_STAND_IN: &str = "bloodraven-cluster/mysql:8.4";
 const VALKEY: &str = "valkey/valkey:9.1";
+const VALKEY_WITH_SHELL: &str = "bloodraven-cluster/valkey:9.1";
 const S3_SERVER: &str = "bloodraven-cluster/s3:1";
 /// The commands that the chart's scripts call.
-const COMMANDS: [&str; 6] = ["cat", "dd", "rm", "sh", "sleep", "wc"];
+const COMMANDS: [&str; 7] = ["cat", "dd", "rm", "sh", "sleep", "timeout", "wc"];
 
 /// Image references. `None` selects the chart's default.
 #[derive(Clone, Debug, Default)]
@@ -57,27 +58,10 @@ impl Images {
                 .args(images),
         );
         inspected.context("the images are missing; build them with: cargo xtask images --from-packages")?;
-        let has_shell = Command::new("docker")
-            .args([
-                "run",
-                "--rm",
-                "--pull=never",
-                "--network=none",
-                "--entrypoint=/bin/sh",
-                MYSQL,
-                "-c",
-                "true",
-            ])
-            .stderr(Stdio::null())
-            .status();
-        let mysql = if has_shell.context("starting docker")?.success() {
-            MYSQL
-        } else {
-            add_shell(workspace)?;
-            MYSQL_WITH_SHELL
-        };
+        let mysql = with_shell(workspace, MYSQL, MYSQL_WITH_SHELL)?;
+        let valkey = with_shell(workspace, VALKEY, VALKEY_WITH_SHELL)?;
         add_older_mysql(mysql)?;
-        let [bloodraven, tools, nats, valkey, _] = images.map(str::to_owned);
+        let [bloodraven, tools, nats, ..] = images.map(str::to_owned);
         Ok(Self {
             bloodraven: Some(bloodraven),
             tools: Some(tools),
@@ -85,7 +69,7 @@ impl Images {
             mysql: Some(mysql.to_owned()),
             older_mysql: Some(OLDER_MYSQL_STAND_IN.to_owned()),
             nats: Some(nats),
-            valkey: Some(valkey),
+            valkey: Some(valkey.to_owned()),
             s3: None,
         })
     }
@@ -141,8 +125,16 @@ impl Images {
     }
 }
 
-/// Builds a variant of the MySQL image with a shell. Docker's build cache makes later calls fast.
-fn add_shell(workspace: &Workspace) -> anyhow::Result<()> {
+/// Returns the image if it has a shell, and otherwise builds the `variant` with one. Docker's build cache makes later calls fast.
+fn with_shell<'a>(workspace: &Workspace, image: &'a str, variant: &'a str) -> anyhow::Result<&'a str> {
+    let has_shell = Command::new("docker")
+        .args(["run", "--rm", "--pull=never", "--network=none", "--entrypoint=/bin/sh"])
+        .args([image, "-c", "true"])
+        .stderr(Stdio::null())
+        .status();
+    if has_shell.context("starting docker")?.success() {
+        return Ok(image);
+    }
     let context = workspace.programs().with_file_name("cluster-shell");
     files::remove_all(&context)?;
     let programs = context.join("bin");
@@ -153,10 +145,11 @@ fn add_shell(workspace: &Workspace) -> anyhow::Result<()> {
     }
     files::write_private(
         &context.join("Dockerfile"),
-        format!("FROM {MYSQL}\nCOPY bin/ /usr/bin/\n").as_bytes(),
+        format!("FROM {image}\nCOPY bin/ /usr/bin/\n").as_bytes(),
     )?;
-    build(MYSQL_WITH_SHELL, &context, &context.join("Dockerfile"))?;
-    Ok(files::remove_all(&context)?)
+    build(variant, &context, &context.join("Dockerfile"))?;
+    files::remove_all(&context)?;
+    Ok(variant)
 }
 
 /// Builds the stand-in for MySQL 8.4 on top of `base`.

@@ -65,7 +65,7 @@ fn unusable_backup_values_are_refused() {
             "backup.url=file:///backups/../tmp/a,backup.existingClaim=c",
             "file:///backups/",
         ),
-        ("backup.retentionDays=null", "--reset-then-reuse-values"),
+        ("backup.schedule=null", "--reset-then-reuse-values"),
         ("backup.jobs=null", "--reset-then-reuse-values"),
         ("backup.jobs.storage.className=fast", "backup.jobs.storage.size"),
         ("backup.podLabels.app\\.kubernetes\\.io/component=x", "another key"),

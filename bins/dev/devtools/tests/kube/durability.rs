@@ -13,7 +13,7 @@ use crate::{charts, helm, text};
 const CHART: [&str; 2] = ["mysql-group", "shop"];
 const CRD: &str = "mysqlfailovergroups.shipstream.io";
 /// An upgrade that is about something else.
-const UNRELATED: &str = "mysql.settings.max_connections=500";
+const UNRELATED: &str = "podAnnotations.team=shop";
 const EXISTING_SECRET: &str = "accounts.existingSecret=accounts";
 const CANDIDATES: [&str; 3] = ["PrimaryCandidate"; 3];
 /// The default roles of release 0.4.0.
