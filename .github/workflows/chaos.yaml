@@ -20,6 +20,7 @@ jobs:
       SCENARIOS: ${{ github.event_name == 'pull_request' && '--only split-brain --only cut-in- --only target-behind' || '--all' }}
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/mysqld-profile
       - uses: helm/kind-action@v1
         with:
           cluster_name: chaos

@@ -25,6 +25,7 @@ jobs:
           persist-credentials: false
       - name: Free disk space for the build and the images
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+      - uses: ./.github/actions/mysqld-profile
       - uses: ./.github/actions/rust
       - uses: ./.github/actions/micromamba
       - uses: taiki-e/install-action@v2

@@ -12,6 +12,7 @@ mod base_backup;
 mod clients;
 mod config;
 mod dispatch;
+mod engines;
 mod extract;
 mod job;
 mod list;
@@ -24,7 +25,6 @@ mod scratch;
 mod show;
 mod sites;
 mod sql;
-mod table;
 mod task;
 mod worker;
 

@@ -74,7 +74,7 @@ impl Server {
         Self::open(clients, ServerAddress::client(group, site), uuid.to_string()).await
     }
 
-    async fn open(clients: &Clients, address: ServerAddress, uuid: String) -> Result<Self> {
+    pub(crate) async fn open(clients: &Clients, address: ServerAddress, uuid: String) -> Result<Self> {
         let options = &clients.mysql;
         let login = Administrator::connect_as_replica(options, &address);
         let login = async { anyhow::Ok(timeout(options.connect_timeout + options.statement_timeout, login).await??) };

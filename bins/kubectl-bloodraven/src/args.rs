@@ -190,9 +190,14 @@ pub(crate) enum Verb {
     /// codes: 0 succeeded (with --no-wait: accepted), 1 not started or not canceled, 2 failed or superseded, 6
     /// interrupted or no longer reporting, 64 usage error, 69 API server unreachable or request refused.
     Restore(backup::Restore),
+    /// Check whether a MySQL server can move into a new group, and print that group's Helm values.
+    ///
+    /// Needs no cluster, and changes nothing. Exit codes: 0 no errors or warnings, 1 warnings, 2 errors, 64 usage error, 69 server
+    /// unreachable or login refused.
+    CheckSource(standby::CheckSource),
     /// Give a standby group the data of its source.
     Seed(standby::Seed),
-    /// Make a standby group writable, once its source is read-only and the group has all of its transactions.
+    /// Make a standby group writable, once nobody can write to its source and the group has all of its transactions.
     Cutover(standby::Cutover),
     /// Print the version of the plugin.
     Version,

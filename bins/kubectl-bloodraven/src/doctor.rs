@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use bloodraven_failover::standby;
 use bloodraven_prerequisites::{
     BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_account_hardening,
     check_application_accounts, check_backups_exist, check_clock_skew, check_exposure, check_server_certificates,
@@ -31,10 +32,9 @@ use crate::prepare::{is_managed, sort_by_severity};
 use crate::render;
 use crate::servers::args::Doctor;
 use crate::servers::connections::connect_to_sites;
-use crate::servers::connections::value;
 use crate::servers::passwords;
 use crate::servers::restarts::check_restarts;
-use crate::standby::checks::{self, SiteVariables};
+use crate::standby::source::{self, ServerFacts};
 use crate::terminal::print_document;
 
 /// The timeout for a DNS lookup.
@@ -47,7 +47,7 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
     let group = server.group(&options.group).await?;
     let mut variables = Vec::new();
     let mut found = check_servers(server, &group, options, &mut variables).await?;
-    found.extend(checks::for_doctor(server, &group, options.source_address.as_deref(), &variables).await);
+    found.extend(source::for_doctor(server, &group, options.source_address.as_deref(), &variables).await);
     let objects = read_related_objects(server, &group).await;
     found.extend(without_repeated_problems(
         judge_group(&group, &objects, clock::now()),
@@ -63,11 +63,16 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
         Output::Table | Output::Wide => print!("{}", render::findings(&found)),
         Output::Json | Output::Yaml => print_document(&options.output.serialize(&report(&group, &found))?),
     }
-    Ok(match worst_severity(&found) {
+    Ok(exit_code(&found))
+}
+
+/// The exit code of a command that reports findings.
+pub(crate) fn exit_code(found: &[Finding]) -> u8 {
+    match worst_severity(found) {
         Some(Severity::Error) => EXIT_ERRORS,
         Some(Severity::Warning) => exit::NOT_STARTED,
         Some(Severity::Note) | None => exit::SUCCESS,
-    })
+    }
 }
 
 fn report(group: &Group, found: &[Finding]) -> Value {
@@ -79,7 +84,7 @@ async fn check_servers(
     server: &Server,
     group: &Group,
     options: &Doctor,
-    variables: &mut Vec<SiteVariables>,
+    variables: &mut Vec<ServerFacts>,
 ) -> anyhow::Result<Vec<Finding>> {
     let Some(login) = passwords::administrator_credentials(server, group, &options.access).await? else {
         let detail = "the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
@@ -88,9 +93,13 @@ async fn check_servers(
     };
     let known = passwords::resolve_accounts(server, group, &options.accounts).await?;
     let mut sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
-    for site in sites.facts.keys() {
-        let answer = sites.client.query(site, SiteVariables::QUERY).await.unwrap_or_default();
-        variables.extend(SiteVariables::new(|name| value(&answer, name)));
+    for site in sites.facts.keys().filter(|_| standby::is_standby(group)) {
+        let answer = sites
+            .client
+            .query(site, &ServerFacts::query())
+            .await
+            .unwrap_or_default();
+        variables.extend(ServerFacts::parse(&answer));
     }
     let survey = Survey {
         group,

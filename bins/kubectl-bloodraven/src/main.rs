@@ -140,6 +140,8 @@ async fn run(arguments: &Arguments) -> anyhow::Result<u8> {
 async fn run_without_server(arguments: &Arguments) -> Option<anyhow::Result<u8>> {
     if let Verb::Runs(options) = &arguments.verb {
         Some(runs::run(&arguments.cluster, options).await)
+    } else if let Verb::CheckSource(options) = &arguments.verb {
+        Some(Box::pin(standby::check_source::run(options)).await)
     } else if let Verb::Runbook(options) = &arguments.verb {
         Some(Ok(runbook::run(options)))
     } else if matches!(arguments.verb, Verb::Version) {
@@ -163,7 +165,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Rollout(options) => rollout::run(server, options).await,
         Verb::Cancel(options) => cancel::run(server, options).await,
         Verb::Explain(options) => explain::run(server, options).await,
-        Verb::Runs(_) | Verb::Runbook(_) | Verb::Version | Verb::Failover { .. } => {
+        Verb::Runs(_) | Verb::CheckSource(_) | Verb::Runbook(_) | Verb::Version | Verb::Failover { .. } => {
             anyhow::bail!("the command does not use the API server")
         }
         Verb::AckPlannedFailoverHold(options) => hold::run(server, options).await,

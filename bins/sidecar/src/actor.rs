@@ -319,6 +319,7 @@ fn local_server_options(config: &SidecarConfig) -> LocalOptions {
             mode: own.tls.mode,
             ca_file: own.tls.ca_file.clone(),
             ca_pem: None,
+            server_name: None,
             advice: None,
             certificate: own.tls.cert_file.clone().zip(own.tls.key_file.clone()),
         },

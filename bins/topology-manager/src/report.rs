@@ -31,6 +31,7 @@ const ARCHIVING: &str = "bloodraven_archiving";
 const STANDBY: &str = "bloodraven_standby";
 const SOURCE_FOLLOWED: &str = "bloodraven_source_followed";
 const SOURCE_LAG: &str = "bloodraven_source_lag_seconds";
+const LATE_WRITES: &str = "bloodraven_former_source_transactions";
 const SOURCE_INFO: &str = "bloodraven_source_info";
 const AUTOMATION_HELD: &str = "bloodraven_automation_held";
 const FAILOVER_READY: &str = "bloodraven_failover_ready";
@@ -108,6 +109,10 @@ pub(crate) fn describe_metrics() {
     metrics::describe_gauge!(
         SOURCE_INFO,
         "1 for the address of the source that a standby follows, and 0 for earlier ones."
+    );
+    metrics::describe_gauge!(
+        LATE_WRITES,
+        "The transactions that a group's former source has committed after the cutover, while spec.source names it."
     );
     metrics::describe_gauge!(RECLONING, "1 for a site that is being recloned.");
     metrics::describe_gauge!(
@@ -196,6 +201,9 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         }
         Report::Archiving(works) => metrics::gauge!(ARCHIVING, &labels(group, &[])).set(works.map_or(-1.0, f64::from)),
         Report::Standby(is_standby, source) => report_source(group, is_standby, source),
+        Report::LateWrites(count) => {
+            metrics::gauge!(LATE_WRITES, &labels(group, &[])).set(u32::try_from(count).unwrap_or(u32::MAX));
+        }
         Report::InFlight(kind, is_live) => {
             metrics::gauge!(IN_FLIGHT, &labels(group, &[("kind", &kind)])).set(f64::from(u8::from(is_live)));
         }

@@ -2,6 +2,7 @@
 
 use bloodraven_failover::restore::{is_replacing_data, unfinished};
 use bloodraven_types::backup::{Operation, OperationKind, RestoreRequest};
+use bloodraven_types::sql::SYSTEM_SCHEMAS;
 use bloodraven_types::{Group, Timestamp, annotation};
 use uuid::Uuid;
 
@@ -13,7 +14,6 @@ const MAX_ID_LENGTH: usize = 64;
 const MAX_SELECTORS: usize = 100;
 /// This leaves room for the suffix of the schema that gets the replaced tables.
 const MAX_SCHEMA_LENGTH: usize = 55;
-const SYSTEM_SCHEMAS: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "bloodraven"];
 pub(crate) const CANCELLED: &str = "the operation was cancelled";
 
 /// The next write. The status comes first, so that an interruption loses no request.

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use bloodraven_types::sql::{is_plain, plain_identifier};
+
 /// MySQL's limit for the name of a schema or a table.
 const MAX_NAME_CHARS: usize = 64;
 
@@ -67,19 +69,11 @@ impl FromStr for TableSelector {
 
 impl fmt::Display for TableSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = std::iter::once(&self.schema).chain(&self.table).map(|name| {
-            if name.chars().all(is_plain) {
-                name.clone()
-            } else {
-                format!("`{}`", name.replace('`', "``"))
-            }
-        });
+        let names = std::iter::once(&self.schema)
+            .chain(&self.table)
+            .map(|name| plain_identifier(name));
         f.write_str(&Vec::from_iter(names).join("."))
     }
-}
-
-fn is_plain(letter: char) -> bool {
-    letter.is_alphanumeric() || ['_', '$'].contains(&letter)
 }
 
 /// Returns the first name without its backticks, and the rest of the text.

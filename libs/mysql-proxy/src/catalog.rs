@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bloodraven_mysql_protocol::Malformed;
 use bloodraven_mysql_protocol::sql::{Dialect, Program, ProgramKind, Programs, may_change_definitions};
+use bloodraven_types::sql::grants::Grants;
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -74,7 +75,7 @@ impl Catalog {
             _ => return Err(Malformed.into()),
         };
         let mut definitions = rows.iter().map(parse_program).collect::<Result<Vec<_>, _>>()?;
-        let has_global = |name| Grant::list(grants).any(|grant| grant.object == "*.*" && grant.has(name));
+        let has_global = |name| parse_grants(grants).has_global(name);
         let triggers = definitions.iter().filter(|program| object_type(program) == "TRIGGER");
         catalog.triggered_tables =
             has_global("TRIGGER").then(|| triggers.map(|trigger| trigger.name.clone()).collect());
@@ -199,8 +200,8 @@ fn restore_body(program: &mut Program, row: &Row) {
 
 /// Whether an account can see the triggers of every table that it can change, according to its `SHOW GRANTS`.
 pub(crate) fn sees_own_triggers(grants: &Reply) -> bool {
-    Grant::list(grants).all(|grant| {
-        if grant.has("REVOKE") {
+    parse_grants(grants).0.iter().all(|grant| {
+        if grant.is_revoke {
             !grant.has("TRIGGER")
         } else {
             grant.has("TRIGGER") || !["INSERT", "UPDATE", "DELETE"].iter().any(|name| grant.has(name))
@@ -208,25 +209,6 @@ pub(crate) fn sees_own_triggers(grants: &Reply) -> bool {
     })
 }
 
-/// A row of `SHOW GRANTS` that grants or partially revokes privileges.
-struct Grant {
-    privileges: String,
-    object: String,
-}
-
-impl Grant {
-    fn list(reply: &Reply) -> impl Iterator<Item = Self> {
-        reply.rows.iter().filter_map(|row| {
-            let text = row.text(0);
-            let (privileges, rest) = text.split_once(" ON ")?;
-            Some(Self {
-                privileges: privileges.to_owned(),
-                object: rest.split_once(" TO ").map_or(rest, |(object, _)| object).to_owned(),
-            })
-        })
-    }
-
-    fn has(&self, word: &str) -> bool {
-        self.privileges.split([' ', ',']).any(|one| one == word)
-    }
+fn parse_grants(reply: &Reply) -> Grants {
+    Grants::parse(reply.rows.iter().map(|row| row.text(0)))
 }

@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bloodraven_ports::ServerAddress;
+use bloodraven_ports::{ServerAddress, SourceError};
+use bloodraven_types::source::accounts::SourceAccounts;
 use mysql_async::{OptsBuilder, Row, Value};
 use secrecy::{ExposeSecret as _, SecretString};
 
@@ -16,6 +18,7 @@ use crate::connector::{ConnectError, Connector};
 use crate::error_text::error_text;
 use crate::login::{self, LoginAttempt};
 use crate::options::{ClientTls, MysqlOptions};
+use crate::source;
 
 /// Session settings: predictable quoting, short lock waits, and an idle timeout long enough for interactive use. Every
 /// MySQL variant supports these.
@@ -49,22 +52,17 @@ pub enum AdministratorError {
 }
 
 impl Administrator {
-    /// Logs in as [`MysqlOptions::user`]. The server's certificate is verified against the host in `address`, or
-    /// against `certificate_host` if the server is reached under another name, such as through a forwarded port.
+    /// Logs in as [`MysqlOptions::user`].
     ///
     /// # Errors
     /// Fails if the connection cannot be opened in time or the server rejects the login.
-    pub async fn connect(
-        options: &MysqlOptions,
-        address: &ServerAddress,
-        certificate_host: Option<&str>,
-    ) -> Result<Self, AdministratorError> {
+    pub async fn connect(options: &MysqlOptions, address: &ServerAddress) -> Result<Self, AdministratorError> {
         let connector = Connector {
             options: Arc::new(options.clone()),
             address: address.clone(),
         };
         let attempt = LoginAttempt::new(&options.user, &options.tls, None);
-        let connected = connector.connect_named(certificate_host, connector.deadline()).await;
+        let connected = connector.connect(connector.deadline()).await;
         Self::begin(connected.map_err(|error| connect_error(&error, &attempt))?, attempt).await
     }
 
@@ -123,6 +121,14 @@ impl Administrator {
             .into_iter()
             .map(|rows| rows.into_iter().map(row_to_text).collect())
             .collect())
+    }
+
+    /// Reads the server's accounts, as the topology manager does for a standby's source. `None` if the account may not.
+    ///
+    /// # Errors
+    /// Fails if the server does not respond.
+    pub async fn read_source_accounts(&mut self) -> Result<Option<SourceAccounts>, SourceError> {
+        source::read_accounts(&mut self.connection, Duration::from_secs(60)).await
     }
 
     pub(crate) fn into_connection(self) -> mysql_async::Result<mysql_async::Conn> {

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_types::observation::{BlockerKind, BlockingSession};
+use bloodraven_types::sql::tokens::tokens;
 use mysql_async::Row;
 
 use crate::rows::{ResultSets, RowParseError, column, display_column, rows, seconds};
@@ -206,7 +207,7 @@ impl Statement {
     /// A schema change is a blocker at any age: its duration is unknown, and replicas start it only after it completes
     /// on the source. Temporary tables are exempt, because they do not affect replicas.
     fn as_schema_change_blocker(&self) -> Option<Blocker> {
-        let mut words = Words::of(self.text.as_deref()?);
+        let mut words = words(self.text.as_deref()?);
         let verb = words.next()?;
         let changes = DDL_KEYWORDS.contains(&verb.as_str()) && words.next().is_some_and(|word| word != "TEMPORARY");
         (changes && !self.who.is_idle && !self.is_waiting_for_acknowledgement())
@@ -260,7 +261,7 @@ fn has_run_for(who: &SessionInfo, longer_than: Duration) -> bool {
 
 /// Returns the statement's verb in uppercase: the first keyword, or that of the main statement after a `WITH` clause.
 fn verb(statement: &str) -> Option<String> {
-    let mut words = Words::of(statement);
+    let mut words = words(statement);
     let first = words.next()?;
     if first != "WITH" {
         return Some(first);
@@ -273,81 +274,11 @@ fn verb(statement: &str) -> Option<String> {
     })
 }
 
-/// Returns the first keyword of a statement in uppercase.
-pub(crate) fn first_word(statement: &str) -> Option<String> {
-    Words::of(statement).next()
-}
-
-/// Iterates over the words of a statement outside comments, quotes and parentheses.
-struct Words<'a> {
-    rest: &'a str,
-    depth: usize,
-}
-
-impl<'a> Words<'a> {
-    fn of(statement: &'a str) -> Self {
-        let rest = statement.trim_start_matches(|character: char| character == '(' || character.is_whitespace());
-        Self { rest, depth: 0 }
-    }
-}
-
-impl Iterator for Words<'_> {
-    type Item = String;
-
-    fn next(&mut self) -> Option<String> {
-        loop {
-            let mut characters = self.rest.chars();
-            let character = characters.next()?;
-            let tail = characters.as_str();
-            self.rest = match character {
-                '/' if tail.starts_with("*!") => {
-                    tail.trim_start_matches(|c: char| "*!".contains(c) || c.is_ascii_digit())
-                }
-                '/' if tail.starts_with('*') => after(tail, "*/"),
-                '#' => after(tail, "\n"),
-                '-' if tail.starts_with('-') => after(tail, "\n"),
-                '\'' | '"' | '`' => after_quote(tail, character),
-                '(' => {
-                    self.depth += 1;
-                    tail
-                }
-                ')' => {
-                    self.depth = self.depth.saturating_sub(1);
-                    tail
-                }
-                letter if is_word(letter) => {
-                    let word = self.rest.split(|c| !is_word(c)).next().unwrap_or_default();
-                    self.rest = self.rest.strip_prefix(word).unwrap_or_default();
-                    if self.depth == 0 {
-                        return Some(word.to_ascii_uppercase());
-                    }
-                    continue;
-                }
-                _ => tail,
-            };
-        }
-    }
-}
-
-fn is_word(character: char) -> bool {
-    character.is_alphanumeric() || character == '_' || character == '$'
-}
-
-fn after<'a>(text: &'a str, end: &str) -> &'a str {
-    text.split_once(end).map_or("", |(_, rest)| rest)
-}
-
-/// Returns the text after the closing quote. A doubled or backslash-escaped quote does not close the string.
-fn after_quote(text: &str, quote: char) -> &str {
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        if character == '\\' && quote != '`' {
-            characters.next();
-        } else if character == quote {
-            break;
-        }
-    }
-    characters.as_str()
+/// The words of a statement outside comments, quotes and parentheses, in uppercase.
+fn words(statement: &str) -> impl Iterator<Item = String> {
+    let statement = statement.trim_start_matches(|character: char| character == '(' || character.is_whitespace());
+    let words = tokens(statement).filter(|token| token.depth == 0 && token.is_word());
+    words.map(|token| token.text.to_ascii_uppercase())
 }
 
 #[cfg(test)]

@@ -73,20 +73,6 @@ impl Connector {
         self.connect_with(&host, options, deadline).await
     }
 
-    /// Connects and authenticates before `deadline`. Verifies the certificate against `certificate_host`, if given.
-    pub(crate) async fn connect_named(
-        &self,
-        certificate_host: Option<&str>,
-        deadline: Instant,
-    ) -> Result<Connection, ConnectError> {
-        let host = self.parse_allowed_host(&self.address.host)?;
-        let named = certificate_host.map_or_else(|| Ok(host.clone()), Host::parse)?;
-        let options = self
-            .client_options(&host)
-            .ssl_opts(client_tls(&self.options.tls, &named));
-        self.connect_with(&host, options, deadline).await
-    }
-
     /// Connects with the replication account before `deadline`. Uses this adapter's CA and client certificate, because
     /// the replicas' certificate files exist only on the replicas' hosts.
     pub(crate) async fn connect_as_replica(&self, deadline: Instant) -> Result<Connection, ConnectError> {
@@ -186,6 +172,10 @@ pub(crate) fn client_tls(choice: &ClientTls, host: &Host) -> Option<SslOpts> {
                 .with_danger_skip_domain_validation(true)
                 .with_danger_tls_hostname_override(Some(ANY_NAME)),
         ),
-        TlsMode::VerifyIdentity => Some(options.with_danger_tls_hostname_override(Some(host.certificate_name()))),
+        TlsMode::VerifyIdentity => {
+            Some(options.with_danger_tls_hostname_override(Some(
+                choice.server_name.as_ref().unwrap_or(host).certificate_name(),
+            )))
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Database, DatabaseError, GroupAccess, HostResponse, SecretAge, ServerAddress, SourceError, SourceRead,
 };
@@ -79,6 +80,17 @@ impl Database for MysqlDatabase {
         read: SourceRead,
     ) -> Result<SourceObservation, SourceError> {
         self.sources.read(&self.options, group, source, read).await
+    }
+
+    async fn find_source_writes(
+        &self,
+        group: &GroupAccess,
+        source: &SourceSpec,
+        transactions: &GtidSet,
+    ) -> Result<GtidSet, SourceError> {
+        self.sources
+            .find_writes(&self.options, group, source, transactions)
+            .await
     }
 
     async fn configured_tls(&self, source: &ServerAddress) -> ChannelTls {

@@ -39,6 +39,7 @@ mod administrator;
 mod allowed;
 pub mod binlog;
 mod blockers;
+mod change_search;
 mod channel_tls;
 mod connection;
 mod connector;
@@ -78,3 +79,4 @@ pub use local::{BinaryLogs, LocalOptions, LocalServer, PurgeBlocker, PurgeSuspec
 pub use options::{ClientTls, MysqlOptions, ReplicationTls};
 pub use pinning::{Pin, PinError};
 pub use session::MysqlSession;
+pub use version::unsupported_reason;

@@ -22,6 +22,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bloodraven_ports::{LocalDatabase, LocalError, LocalProbe, LocalSemiSync, Password, SemiSyncWaits};
+use bloodraven_types::sql::grants::Grants;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
@@ -243,13 +244,10 @@ impl LocalDatabase for LocalServer {
             .flatten()
             .filter_map(|row| row.get_opt::<String, _>(0)?.ok())
             .collect();
-        let has = |privilege: &&'static str| {
-            let mut words = grants.iter().flat_map(|grant| grant.split([',', ' ']));
-            words.any(|word| word == *privilege)
-        };
+        let grants = Grants::parse(grants);
         Ok(["SYSTEM_VARIABLES_ADMIN", "CONNECTION_ADMIN"]
             .into_iter()
-            .filter(|privilege| !has(privilege))
+            .filter(|privilege| !grants.has_global(privilege))
             .collect())
     }
 

@@ -8,6 +8,8 @@ use bloodraven_ports::{AllowedHosts, GroupSecrets, Leadership, Password, Replica
 use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::{CA_KEY, ChannelTls, PINNED_MODE_KEY, TlsMode};
 
+use crate::host::Host;
+
 /// Settings of the adapter. `Debug` shows no secret.
 #[derive(Clone, Debug)]
 pub struct MysqlOptions {
@@ -51,6 +53,8 @@ pub struct ClientTls {
     pub ca_pem: Option<String>,
     /// PEM files of the client certificate and its key, for accounts with `REQUIRE X509`.
     pub certificate: Option<(PathBuf, PathBuf)>,
+    /// The name that the certificate must have, if the server is reached under another one, such as through a forwarded port.
+    pub server_name: Option<Host>,
     /// What to do if the server's certificate is rejected.
     pub advice: Option<String>,
 }
@@ -63,6 +67,7 @@ impl ClientTls {
             ca_file: authority,
             ca_pem: None,
             certificate: None,
+            server_name: None,
             advice: None,
         }
     }

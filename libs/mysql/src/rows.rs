@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bloodraven_ports::{ApplicationSession, Channel, ServerObservation};
 use bloodraven_types::ServerUuid;
-use bloodraven_types::applier_error;
+use bloodraven_types::applier_error::{self, ApplierError};
 use bloodraven_types::text::escape_controls;
 use mysql_async::Row;
 use mysql_async::prelude::FromValue;
@@ -97,26 +97,23 @@ pub(crate) fn parse_observation(answer: &ResultSets) -> Result<ServerObservation
     })
 }
 
-/// Finds the error that made an applier's other workers stop with [`FOLLOW_UP_ERROR`].
+/// Finds the error that has stopped an applier. `SHOW REPLICA STATUS` names no statement, and may have the error 3030 of a worker that
+/// was only waiting for its turn to commit.
 pub(crate) const WORKER_ERRORS_QUERY: &str = "SELECT CHANNEL_NAME AS channel_name, LAST_ERROR_NUMBER AS error_number, \
      LAST_ERROR_MESSAGE AS error_message FROM performance_schema.replication_applier_status_by_worker \
      WHERE LAST_ERROR_NUMBER NOT IN (0, 3030) ORDER BY LAST_ERROR_TIMESTAMP";
 
-/// The error of a worker that was waiting for its turn to commit when another one failed. `SHOW REPLICA STATUS` has only
-/// the most recent error, which may be this one.
-const FOLLOW_UP_ERROR: &str = "3030:";
-
-/// Whether the channel's error says nothing about why its applier has stopped.
-pub(crate) fn has_follow_up_error(channel: &Channel) -> bool {
-    let error = channel.sql_error.as_deref();
-    error.is_some_and(|error| error.starts_with(FOLLOW_UP_ERROR))
-}
-
-/// The first error of this channel in the result of [`WORKER_ERRORS_QUERY`].
-pub(crate) fn parse_worker_error(answer: &ResultSets, channel: &str) -> Result<Option<String>, RowParseError> {
+/// The first error of this channel in the result of [`WORKER_ERRORS_QUERY`], with its description.
+pub(crate) fn parse_worker_error(
+    answer: &ResultSets,
+    channel: &str,
+) -> Result<Option<(ApplierError, String)>, RowParseError> {
     for row in answer.first().into_iter().flatten() {
         if column::<String>(row, "channel_name")? == channel {
-            return last_applier_error(row, "error_number", "error_message");
+            let (number, bytes): (u64, Vec<u8>) = (column(row, "error_number")?, column(row, "error_message")?);
+            let message = String::from_utf8_lossy(&bytes);
+            let description = applier_error::describe(number, &message);
+            return Ok(Some((ApplierError::parse(number, &message), description)));
         }
     }
     Ok(None)

@@ -4,14 +4,21 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     CredentialsError, GroupAccess, GroupSecrets, SecretAge, ServerAddress, SourceError, SourceRead,
 };
+use bloodraven_types::inspection::query::log_status_query;
+use bloodraven_types::source::accounts::{SourceAccounts, parse_grants};
 use bloodraven_types::source::{SourceObservation, SourceSpec};
+use bloodraven_types::sql::system_schemas;
 use bloodraven_types::tls::{CA_KEY, TlsMode};
 use bloodraven_types::{GroupKey, SiteName};
+use mysql_async::Row;
 use tokio::time::{Instant, timeout};
 
+use crate::administrator::row_to_text;
+use crate::change_search::{ChangeSearch, Origin, Position};
 use crate::connection::Connection;
 use crate::connector::{ConnectError, Connector};
 use crate::error_text::error_text;
@@ -40,6 +47,8 @@ const HANDSHAKE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration
 pub(crate) struct SourceSessions {
     open: Arc<Mutex<HashMap<GroupKey, Session>>>,
     failed: Arc<Mutex<HashMap<GroupKey, FailedHandshake>>>,
+    /// Where the next search of its binary log begins.
+    searched: Arc<Mutex<HashMap<GroupKey, Position>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -153,21 +162,27 @@ impl SourceSessions {
         source: &SourceSpec,
         read: SourceRead,
     ) -> Result<SourceObservation, SourceError> {
-        let own = Connector {
-            options: Arc::clone(options),
-            address: ServerAddress {
-                site: SiteName::new("source"),
-                host: source.host.clone(),
-                port: source.port,
-                group: Some(Arc::new(group.clone())),
-            },
-        };
+        let own = connector(options, group, source);
         let limit = options.statement_timeout;
         let kept = self.sessions().remove(&group.key);
         let observe = async |connection: &mut Connection| {
             let mut seen = read_state(connection, limit).await?;
             if read != SourceRead::State {
                 read_details(&own, connection, &mut seen).await?;
+            }
+            if !seen.is_in_group && (read != SourceRead::State || seen.read_only && !seen.super_read_only) {
+                seen.accounts = read_accounts(connection, limit).await?;
+            }
+            if !seen.read_only
+                && seen
+                    .accounts
+                    .as_ref()
+                    .is_some_and(|accounts| accounts.provider.is_some())
+            {
+                // A cutover's search for heartbeats then need not begin at the start of the file.
+                let position = read_position(connection, limit, &seen.version).await?;
+                self.positions()
+                    .extend(position.map(|position| (group.key.clone(), position)));
             }
             Ok::<_, SourceError>(seen)
         };
@@ -190,6 +205,43 @@ impl SourceSessions {
             },
         );
         Ok(seen)
+    }
+
+    /// See [`Database::find_source_writes`](bloodraven_ports::Database::find_source_writes).
+    pub(crate) async fn find_writes(
+        &self,
+        options: &Arc<MysqlOptions>,
+        group: &GroupAccess,
+        source: &SourceSpec,
+        transactions: &GtidSet,
+    ) -> Result<GtidSet, SourceError> {
+        let (own, limit) = (connector(options, group, source), options.statement_timeout);
+        // The session that has just shown these transactions.
+        let kept = self
+            .sessions()
+            .remove(&group.key)
+            .filter(|session| session.source == *source);
+        let mut connection = match kept {
+            Some(session) => session.connection,
+            None => self.connect(&own, &group.key, source).await?,
+        };
+        let provider = (read_accounts(&mut connection, limit).await?).and_then(|accounts| accounts.provider);
+        // After a failure the position is gone, because the address may lead to another server with other files.
+        let mut search = ChangeSearch::new(
+            transactions,
+            Origin::Source(provider),
+            self.positions().remove(&group.key),
+        );
+        while let Some(text) = search.next_query() {
+            let answer = query(&mut connection, &text, limit)
+                .await?
+                .map_err(SourceError::Unsuitable)?;
+            search.feed(&answer).map_err(SourceError::Unsuitable)?;
+        }
+        connection.close().await;
+        self.positions()
+            .extend(search.newest.take().map(|position| (group.key.clone(), position)));
+        Ok(search.changes())
     }
 
     /// Logs in, unless the same handshake has just failed.
@@ -229,11 +281,27 @@ impl SourceSessions {
         }
     }
 
+    fn positions(&self) -> MutexGuard<'_, HashMap<GroupKey, Position>> {
+        self.searched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The sessions that are young enough to be used.
     fn sessions(&self) -> MutexGuard<'_, HashMap<GroupKey, Session>> {
         let mut sessions = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         sessions.retain(|_, session| session.opened_at.elapsed() < MAX_SESSION_AGE);
         sessions
+    }
+}
+
+fn connector(options: &Arc<MysqlOptions>, group: &GroupAccess, source: &SourceSpec) -> Connector {
+    Connector {
+        options: Arc::clone(options),
+        address: ServerAddress {
+            site: SiteName::new("source"),
+            host: source.host.clone(),
+            port: source.port,
+            group: Some(Arc::new(group.clone())),
+        },
     }
 }
 
@@ -318,6 +386,42 @@ fn parse_state(answer: &ResultSets) -> Result<SourceObservation, RowParseError> 
     Ok(seen)
 }
 
+/// The end of the binary log.
+async fn read_position(
+    connection: &mut Connection,
+    limit: Duration,
+    version: &str,
+) -> Result<Option<Position>, SourceError> {
+    let answer = query(connection, log_status_query(version), limit)
+        .await?
+        .unwrap_or_default();
+    let row = only_row(&answer, 0).ok();
+    Ok(row.and_then(|row| column(row, "File").ok().zip(column(row, "Position").ok())))
+}
+
+/// `None` if the account may not read the others.
+pub(crate) async fn read_accounts(
+    connection: &mut Connection,
+    limit: Duration,
+) -> Result<Option<SourceAccounts>, SourceError> {
+    let as_text = |rows: Vec<Row>| Vec::from_iter(rows.into_iter().map(row_to_text));
+    // The server's defaults must not hide a row.
+    let text = format!(
+        "SET SESSION sql_mode = '', sql_select_limit = 18446744073709551615, group_concat_max_len = 1024; {}",
+        SourceAccounts::query()
+    );
+    let answer = query(connection, &text, limit).await?.unwrap_or_default();
+    let Some(mut accounts) = SourceAccounts::parse(&Vec::from_iter(answer.into_iter().skip(1).map(as_text))) else {
+        return Ok(None);
+    };
+    let roles = Vec::from_iter(accounts.customer_roles());
+    for (name, role) in roles {
+        let answer = query(connection, &format!("SHOW GRANTS FOR {name}"), limit).await?;
+        role.grants = parse_grants(&as_text(answer.unwrap_or_default().concat()));
+    }
+    Ok(Some(accounts))
+}
+
 /// An account without `SELECT` sees no tables, and no account but its own.
 async fn read_details(
     own: &Connector,
@@ -330,12 +434,13 @@ async fn read_details(
         .options;
     let text = format!(
         "SET SESSION sql_mode = ''; SELECT EXISTS (SELECT 1 FROM information_schema.tables \
-         WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) AS has_tables, \
+         WHERE table_schema NOT IN {}) AS has_tables, \
          NOT @@GLOBAL.log_replica_updates AS hides_updates; \
          SELECT DISTINCT user AS user FROM information_schema.user_attributes WHERE user IN ({}, {}) \
          OR user IN ('fence', 'bloodraven_proxy') AND NOT EXISTS (SELECT 1 FROM information_schema.schemata WHERE schema_name = 'bloodraven'); \
          SELECT CONCAT(event_schema, '.', event_name) AS name FROM information_schema.events \
          WHERE status = 'ENABLED' AND event_schema <> 'bloodraven' ORDER BY 1",
+        system_schemas(),
         quoted(&options.user),
         quoted(&options.replication_user)
     );

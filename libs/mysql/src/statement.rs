@@ -4,6 +4,7 @@ use std::fmt;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ScheduledEvent;
+use bloodraven_types::sql::identifier;
 pub(crate) use bloodraven_types::sql::quoted;
 use bloodraven_types::text::escape_controls;
 use secrecy::ExposeSecret as _;
@@ -170,8 +171,8 @@ impl Statement {
             "ALTER DEFINER = {}@{} EVENT {}.{} ENABLE",
             quoted(user),
             quoted(host),
-            quote_identifier(&event.schema),
-            quote_identifier(&event.name)
+            identifier(&event.schema),
+            identifier(&event.name)
         ))
     }
 
@@ -219,11 +220,6 @@ impl fmt::Debug for Statement {
             .field(&self.effect)
             .finish()
     }
-}
-
-/// Quotes an identifier.
-fn quote_identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub(crate) const QUERY: &str = "SELECT VERSION() AS version";
 
 /// Returns why this version is unsupported and how to fix that, or `None` if it is supported. Percona Server uses the
 /// same version numbers as MySQL.
-pub(crate) fn unsupported_reason(version: &str) -> Option<String> {
+pub fn unsupported_reason(version: &str) -> Option<String> {
     if version.to_ascii_lowercase().contains("mariadb") {
         return Some(format!(
             "MariaDB ({version}) is not supported because its GTIDs and replication statements differ; use MySQL or Percona Server {MYSQL} or later"

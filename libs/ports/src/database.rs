@@ -11,6 +11,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{
@@ -37,7 +38,7 @@ pub use values::{
 /// How much of a standby's source to read. A read-only source is always read in a new session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceRead {
-    /// Only the variables and the GTID sets.
+    /// The variables and the GTID sets. If only `read_only` is on, also the accounts that could ignore it.
     State,
     /// Also the tables, accounts and scheduled events.
     Details,
@@ -73,6 +74,16 @@ pub trait Database: Clone + Send + Sync + 'static {
         source: &SourceSpec,
         read: SourceRead,
     ) -> impl Future<Output = Result<SourceObservation, SourceError>> + Send;
+
+    /// Those of the source's `transactions` that may change the application's data or accounts.
+    fn find_source_writes(
+        &self,
+        _group: &GroupAccess,
+        _source: &SourceSpec,
+        transactions: &GtidSet,
+    ) -> impl Future<Output = Result<GtidSet, SourceError>> + Send {
+        std::future::ready(Ok(transactions.clone()))
+    }
 
     /// The configured TLS settings for a server that begins to replicate from this client address (X-TLS-01).
     fn configured_tls(&self, _source: &ServerAddress) -> impl Future<Output = ChannelTls> + Send {
@@ -169,6 +180,11 @@ pub trait DatabaseSession: Send + 'static {
 
     /// The commits that are in progress. This does not block while commits hang.
     fn commit_activity(&mut self) -> impl Future<Output = Result<CommitActivity, DatabaseError>> + Send;
+
+    /// Why the applier has stopped, as of the last [`Self::observe`]. Sends nothing.
+    fn applier_error(&self) -> Option<ApplierError> {
+        None
+    }
 
     /// The applier's wait for a lock, if it has one.
     fn blocked_applier(&mut self) -> impl Future<Output = Result<Option<LockWait>, DatabaseError>> + Send;

@@ -7,7 +7,7 @@ use bloodraven_types::inspection::ServerSettings;
 use bloodraven_types::inspection::query::VARIABLES;
 pub use bloodraven_types::inspection::query::{Row, Table};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
-use bloodraven_types::sql::{KILL_ROLE, quoted};
+use bloodraven_types::sql::{KILL_ROLE, quoted, system_schemas};
 
 use crate::role::{AccountSpec, Role};
 
@@ -147,6 +147,7 @@ pub fn fact_queries(accounts: &[AccountSpec]) -> String {
         .map(|user| format!("grantee LIKE {}", quoted(&format!("'{}'@%", escape_like(user)))))
         .collect();
     let grantees = grantees.join(" OR ");
+    let system = system_schemas();
     [
         "SELECT variable_name AS name, variable_value AS value FROM performance_schema.persisted_variables".to_owned(),
         "SELECT variable_name AS name, variable_source AS value FROM performance_schema.variables_info".to_owned(),
@@ -169,7 +170,7 @@ pub fn fact_queries(accounts: &[AccountSpec]) -> String {
          (SELECT host FROM information_schema.processlist WHERE id = IS_USED_LOCK('bloodraven.lease')) AS sidecar_from, \
          IS_USED_LOCK('bloodraven.shutdown_library') IS NOT NULL AS shutdown_library, \
          IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS watches, EXISTS (SELECT 1 FROM information_schema.tables \
-         WHERE table_type = 'BASE TABLE' AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) \
+         WHERE table_type = 'BASE TABLE' AND table_schema NOT IN {system}) \
          AS has_data, (SELECT GROUP_CONCAT(event_schema, '.', event_name ORDER BY event_schema, event_name SEPARATOR ', ') \
          FROM information_schema.events WHERE status = 'ENABLED' AND event_schema <> 'bloodraven') AS events, \
          (SELECT GROUP_CONCAT(user, '@', host ORDER BY user, host SEPARATOR ', ') FROM mysql.user WHERE account_locked = 'N' \

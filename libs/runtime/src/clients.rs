@@ -190,6 +190,7 @@ fn tls_options(config: &MysqlConfig) -> (ClientTls, ReplicationTls) {
         mode: own.mode,
         ca_file: own.ca_file.clone(),
         ca_pem: None,
+        server_name: None,
         advice: None,
         certificate: own.cert_file.clone().zip(own.key_file.clone()),
     };

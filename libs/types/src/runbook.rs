@@ -33,11 +33,13 @@ pub enum Section {
     BinaryLogsAtRisk,
     /// A standby does not replicate from its source.
     SourceNotFollowed,
+    /// The source has accepted writes after the cutover.
+    FormerSourceWritten,
 }
 
 impl Section {
     /// Every section.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::GroupWithoutWriter,
         Self::GroupWithTwoWriters,
         Self::FailoverNeedsHuman,
@@ -52,6 +54,7 @@ impl Section {
         Self::WithoutLeader,
         Self::BinaryLogsAtRisk,
         Self::SourceNotFollowed,
+        Self::FormerSourceWritten,
     ];
 
     /// The link to the section, as used in the alerts.
@@ -71,6 +74,7 @@ impl Section {
             Self::WithoutLeader => "k8s/runbook.md#bloodravenwithoutleader",
             Self::BinaryLogsAtRisk => "k8s/runbook.md#mysqlbinarylogsatrisk",
             Self::SourceNotFollowed => "k8s/runbook.md#mysqlsourcenotfollowed",
+            Self::FormerSourceWritten => "k8s/runbook.md#mysqlformersourcewritten",
         }
     }
 
@@ -91,6 +95,7 @@ impl Section {
             EventReason::RecloneNeeded | EventReason::NeededBinaryLogsPurged => Some(Self::SiteNeedsReclone),
             EventReason::BinaryLogsAtRisk => Some(Self::BinaryLogsAtRisk),
             EventReason::SourceNotFollowed => Some(Self::SourceNotFollowed),
+            EventReason::FormerSourceWritten => Some(Self::FormerSourceWritten),
             EventReason::SidecarNotReady => Some(Self::SidecarNotReady),
             EventReason::SidecarCertificateEnds => Some(Self::CertificateEnds),
             EventReason::PlannedFailoverStalledManagerAbsent => Some(Self::WithoutLeader),

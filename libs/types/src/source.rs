@@ -1,10 +1,14 @@
 //! The outside source that a standby group follows: its settings, its observed state, and the cutover from it.
 
+pub mod accounts;
+pub mod provider;
+
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::accounts::SourceAccounts;
 use crate::enums::vocabulary;
 use crate::tls::TlsMode;
 use crate::{ConfigDuration, ServerUuid, SiteName, Timestamp};
@@ -30,7 +34,7 @@ pub struct SourceSpec {
     /// TLS settings for the connections to the source.
     #[serde(default)]
     pub tls: SourceTls,
-    /// A cutover ends this generation, and the group ignores `source` from then on. Raise it to make the group a standby again.
+    /// A cutover ends this generation, and from then on the group only watches `source` for writes. Raise it to make the group a standby again.
     #[serde(default = "default_generation")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub generation: u32,
@@ -178,6 +182,15 @@ pub struct SourceStatus {
     /// The proof that no site accepts writes any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_stopped: Option<WritesStopped>,
+    /// Who could still write to the source under `read_only`, and how to stop them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writers: Option<String>,
+    /// The source's users that have `SUPER`, or whose sessions may have kept it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub super_users: Vec<SuperUser>,
+    /// The transactions that the source has committed after the cutover, and that the group lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_gtid: Option<String>,
     /// The latest cutover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cutover: Option<Cutover>,
@@ -207,10 +220,24 @@ impl SourceStatus {
             compared: None,
             withheld_gtid: None,
             writes_stopped: None,
+            writers: None,
+            super_users: Vec::new(),
+            late_gtid: None,
             cutover: None,
             cutover_dry_run: None,
         }
     }
+}
+
+/// A user of the source that was seen with `SUPER`. A session keeps that privilege after it is revoked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SuperUser {
+    /// The user name.
+    pub user: String,
+    /// The ID of its newest session when it was first seen without the privilege.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_session: Option<u64>,
 }
 
 /// A server whose transactions continue the history of a standby.
@@ -377,6 +404,8 @@ pub struct SourceObservation {
     pub colliding_accounts: Vec<String>,
     /// The enabled scheduled events that the account sees, as `schema.name`. Read only on request.
     pub enabled_events: Vec<String>,
+    /// All of its accounts, if they may be read. Read on request, and whenever only `read_only` is on.
+    pub accounts: Option<SourceAccounts>,
 }
 
 impl SourceObservation {
@@ -396,6 +425,7 @@ impl SourceObservation {
             has_tables: false,
             colliding_accounts: Vec::new(),
             enabled_events: Vec::new(),
+            accounts: None,
         }
     }
 }

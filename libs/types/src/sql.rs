@@ -1,4 +1,11 @@
-//! Quoting for MySQL statements.
+//! Writing and reading MySQL statements.
+
+pub mod grants;
+pub mod summary;
+pub mod tokens;
+
+/// The schemas that every server has its own of.
+pub const SYSTEM_SCHEMAS: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "bloodraven"];
 
 /// The MySQL role with which the controllers and sidecars kill an administrator's session. It is active only for that statement.
 pub const KILL_ROLE: &str = "bloodraven_kill";
@@ -28,6 +35,61 @@ pub const RESTORED_SCHEMAS: &str = r"restored\_%";
 
 /// The replication account's privileges on a schema that gets restored tables.
 pub const TABLE_RESTORE_PRIVILEGES: &[&str] = &["CREATE", "INSERT", "UPDATE", "ALTER", "DROP"];
+
+/// [`SYSTEM_SCHEMAS`] as the right side of `IN`.
+pub fn system_schemas() -> String {
+    format!("('{}')", SYSTEM_SCHEMAS.join("', '"))
+}
+
+/// Quotes a name.
+pub fn identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Whether a name may have this character without quotes.
+pub fn is_plain(letter: char) -> bool {
+    letter.is_alphanumeric() || ['_', '$'].contains(&letter)
+}
+
+/// A name for messages, which is quoted only if it has special characters.
+pub fn plain_identifier(name: &str) -> String {
+    if name.chars().all(is_plain) {
+        name.to_owned()
+    } else {
+        identifier(name)
+    }
+}
+
+/// A user or a role.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Account {
+    /// The user name.
+    pub user: String,
+    /// The pattern of the hosts from which it may connect.
+    pub host: String,
+}
+
+impl Account {
+    /// Creates the name.
+    pub fn new(user: impl Into<String>, host: impl Into<String>) -> Self {
+        Self {
+            user: user.into(),
+            host: host.into(),
+        }
+    }
+
+    /// Whether it can connect only from the server's own host.
+    pub fn is_local(&self) -> bool {
+        ["localhost", "127.0.0.1", "::1"].contains(&self.host.as_str())
+    }
+}
+
+/// The name in a statement.
+impl std::fmt::Display for Account {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}@{}", quoted(&self.user), quoted(&self.host))
+    }
+}
 
 /// Quotes a string literal with backslash escapes.
 ///

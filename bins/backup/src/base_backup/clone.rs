@@ -74,7 +74,7 @@ impl Donor {
             "it is more than {CATCH_UP_SECONDS} s behind"
         );
         Ok(Self {
-            session: Administrator::connect(&clients.mysql, &server.address, None).await?,
+            session: Administrator::connect(&clients.mysql, &server.address).await?,
             address: server.address,
         })
     }

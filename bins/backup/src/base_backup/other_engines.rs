@@ -12,6 +12,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::{Manifest, Replay, TableSelector};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, AdministratorError};
+use bloodraven_mysql_admin::table::dependents::Trigger;
+use bloodraven_mysql_admin::table::rows::{Columns, SESSION_SETTINGS};
+use bloodraven_mysql_admin::table::{MERGE, Table};
 use bloodraven_types::sql::quoted;
 use futures::TryStreamExt as _;
 use tokio::time::{Instant, sleep};
@@ -21,9 +24,7 @@ use crate::clients::is_failing_over;
 use crate::restore::replay;
 use crate::scratch::Scratch;
 use crate::scratch::check::Scope;
-use crate::table::dependents::Trigger;
-use crate::table::rows::{Columns, SESSION_SETTINGS};
-use crate::table::{MERGE, Table};
+use crate::sql::is_among;
 use crate::task::Task;
 use crate::{outage, sql};
 
@@ -143,7 +144,7 @@ async fn export(
     let mut wanted = BTreeMap::from_iter(cloned.iter().cloned());
     wanted.extend(Table::list_uncloned(&mut session).await?);
     wanted.retain(|_, engine| engine != MEMORY);
-    for table in wanted.keys().filter(|table| table.is_among(accepted)) {
+    for table in wanted.keys().filter(|table| is_among(table, accepted)) {
         if let Err(AdministratorError::Refused { .. }) = session
             .query(&format!("SELECT SUM(1) FROM {} USE INDEX ()", table.quoted()))
             .await
@@ -166,7 +167,11 @@ async fn export(
     for (table, engine) in wanted {
         let (definition, mut statement_lengths) = (table.definition(&mut session).await?, Vec::new());
         let columns = Columns::read(&mut session, &table).await?;
-        let scope = if columns.has_generated() { "GLOBAL" } else { "SESSION" };
+        let scope = if columns.depend_on_time_zone() {
+            "GLOBAL"
+        } else {
+            "SESSION"
+        };
         let time_zone = sql::value(&mut session, &format!("@@{scope}.time_zone")).await?;
         task.progress.report(format!("reading {table}"));
         if engine != MERGE {
@@ -256,7 +261,10 @@ async fn import(task: &Task, copy: &mut Scratch, export: &mut Export, omitted: &
         let mut session = copy.connect().await?;
         // The rows already have the effects of the triggers.
         let triggers = Trigger::list(&mut session, table).await?;
-        let drops: String = triggers.iter().map(|trigger| format!("{}; ", trigger.drop)).collect();
+        let drops: String = triggers
+            .iter()
+            .map(|trigger| format!("{}; ", trigger.drop_from(&table.schema)))
+            .collect();
         let failed = || format!("cannot load {table}");
         session
             .query(&format!(
@@ -274,8 +282,8 @@ async fn import(task: &Task, copy: &mut Scratch, export: &mut Export, omitted: &
             export.file.read_exact(&mut statement)?;
             session.execute(&statement).await.with_context(failed)?;
         }
-        for statement in triggers.iter().flat_map(|trigger| &trigger.create) {
-            session.query(statement).await.with_context(failed)?;
+        for statement in triggers.iter().flat_map(|trigger| trigger.create_in(&table.schema)) {
+            session.query(&statement).await.with_context(failed)?;
         }
         session.close().await;
     }

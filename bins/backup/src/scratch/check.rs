@@ -1,18 +1,18 @@
 //! Finds the data that a clone does not copy, and the damage that it does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_archive::TableSelector;
 use bloodraven_mysql::Administrator;
+use bloodraven_mysql_admin::table::Table;
 use bloodraven_types::text::listed;
 
 use super::{Scratch, keyring};
 use crate::config::BackupSection;
 use crate::progress::Progress;
-use crate::sql;
-use crate::table::Table;
+use crate::sql::{self, is_among};
 
 const MAX_SESSIONS: usize = 4;
 /// Each damaged table can cost a restart.
@@ -57,7 +57,7 @@ struct Check {
 
 impl Scope {
     pub(crate) fn includes(&self, table: &Table) -> bool {
-        self.tables.as_ref().is_none_or(|wanted| table.is_among(wanted))
+        self.tables.as_ref().is_none_or(|wanted| is_among(table, wanted))
     }
 
     pub(crate) const fn all(accepted: Vec<TableSelector>) -> Self {
@@ -98,13 +98,17 @@ pub(crate) async fn read_tables(
     }
     checks.retain(|check| scope.includes(&check.table));
     let (mut salvaged, mut refused, mut first_cause) = (BTreeMap::new(), Vec::new(), None);
+    let mut discarded = BTreeSet::new();
     while next.load(Ordering::Relaxed) < checks.len() && refused.len() < MAX_REFUSED_TABLES {
         for check @ Check { table, .. } in find_suspects(scratch, &checks, &next, progress).await? {
             // A crash fails every session, so only a check on its own shows the cause.
             let Err(cause) = run_alone(scratch, check, "DO 0").await? else {
                 continue;
             };
-            if table.is_among(&scope.accepted) {
+            if sql::is_discarded(&mut scratch.session, table).await {
+                progress.warn(format!("{table} has no rows, because its tablespace was discarded"));
+                discarded.insert(table.clone());
+            } else if is_among(table, &scope.accepted) {
                 let result = salvage(scratch, check).await?;
                 progress.warn(format!("{table} was {result}: {cause}"));
                 salvaged.insert(table.to_string(), result.to_owned());
@@ -112,6 +116,8 @@ pub(crate) async fn read_tables(
                 refused.push(table);
                 first_cause.get_or_insert(cause);
             }
+            // Reading a damaged table may have crashed the server again.
+            scratch.recover().await?;
         }
     }
     ensure!(
@@ -121,6 +127,7 @@ pub(crate) async fn read_tables(
         listed(refused),
         first_cause.unwrap_or_default()
     );
+    scratch.discarded = discarded;
     Ok(salvaged)
 }
 
@@ -157,13 +164,12 @@ async fn find_suspects<'a>(
 async fn run_alone(scratch: &mut Scratch, check: &Check, statement: &str) -> Result<Result<(), String>> {
     let stopped = || format!("the copy is damaged; the check stopped at {}", check.table);
     scratch.recover().await.with_context(stopped)?;
+    let since = scratch.launcher.log_position();
     let read = async {
         scratch.session.query(statement).await?;
         read_table(&mut scratch.session, check).await
     };
-    let result = read
-        .await
-        .map_err(|error| format!("{error} ({})", scratch.launcher.logged_errors()));
+    let result = read.await.map_err(|error| scratch.launcher.explain(error, since));
     scratch.recover().await.with_context(stopped)?;
     Ok(result)
 }

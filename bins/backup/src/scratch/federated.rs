@@ -5,12 +5,12 @@
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_mysql::Administrator;
+use bloodraven_mysql_admin::table::Table;
+use bloodraven_mysql_admin::table::dependents::Trigger;
 use bloodraven_types::sql::quoted;
 
 use super::Scratch;
 use crate::sql;
-use crate::table::Table;
-use crate::table::dependents::Trigger;
 
 /// `ER_FOREIGN_DATA_STRING_INVALID_CANT_CREATE`, the error for a table whose `SERVER` was dropped.
 const UNKNOWN_SERVER: u16 = 1432;
@@ -87,7 +87,7 @@ async fn replace(session: &mut Administrator, table: &Table, from: Form, to: For
         quoted(&table.schema)
     );
     let mut statements = vec![format!("DROP TABLE {name}; CREATE TABLE {name} {definition}")];
-    statements.extend(triggers.into_iter().flat_map(|trigger| trigger.create));
+    statements.extend(triggers.iter().flat_map(|trigger| trigger.create_in(&table.schema)));
     // `ALTER SCHEMA` would wait for a prepared XA transaction, which a read-only schema cannot have.
     if sql::value::<u8>(session, &read_only).await? == 1 {
         statements.insert(0, format!("ALTER SCHEMA {schema} READ ONLY = 0"));

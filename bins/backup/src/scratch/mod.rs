@@ -3,6 +3,7 @@
 pub(crate) mod check;
 pub(crate) mod disk;
 pub(crate) mod federated;
+pub(crate) mod imported;
 pub(crate) mod keyring;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bloodraven_archive::Manifest;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, AdministratorError};
+use bloodraven_mysql_admin::table::Table;
 use secrecy::{ExposeSecret as _, SecretString};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -108,6 +110,8 @@ pub(crate) struct Launcher {
 pub(crate) struct Scratch {
     pub(crate) launcher: Launcher,
     pub(crate) session: Administrator,
+    /// The tables that the check has found without a tablespace.
+    pub(crate) discarded: BTreeSet<Table>,
     process: Child,
     /// Holds the socket, whose path must be short.
     run: TempDir,
@@ -246,6 +250,7 @@ impl Launcher {
                             format!("cannot log in to the scratch server: {}", self.logged_errors())
                         })?,
                         launcher: self,
+                        discarded: BTreeSet::new(),
                         process,
                         run,
                         password,
@@ -264,21 +269,26 @@ impl Launcher {
         self.data.with_extension("log")
     }
 
-    /// The first errors in the server's log, or else its last line.
+    /// The length of the server's log, for [`Self::explain`].
+    pub(crate) fn log_position(&self) -> usize {
+        let length = std::fs::metadata(self.log_file()).map_or(0, |file| file.len());
+        usize::try_from(length).unwrap_or(usize::MAX)
+    }
+
+    /// The error of a statement, with the errors that the server has logged since that began.
+    pub(crate) fn explain(&self, error: impl std::fmt::Display, since: usize) -> String {
+        let log = std::fs::read(self.log_file()).unwrap_or_default();
+        let errors = first_errors(&String::from_utf8_lossy(log.get(since..).unwrap_or_default()));
+        errors.map_or_else(|| error.to_string(), |errors| format!("{error} ({errors})"))
+    }
+
+    /// Why the server has exited: the first errors in its log, or else its last line.
     pub(crate) fn logged_errors(&self) -> String {
         let log = std::fs::read(self.log_file()).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
-        // The donor's relay logs are always missing.
-        let errors = log
-            .lines()
-            .filter(|line| !line.contains("[Repl]"))
-            .filter_map(|line| Some(line.split_once("[ERROR] ")?.1));
-        let errors = Vec::from_iter(errors.take(QUOTED_ERRORS)).join("; ");
-        if errors.is_empty() {
-            log.lines().last().unwrap_or("its log is empty").to_owned()
-        } else {
-            errors
-        }
+        // A line in MySQL's own format is about something else, whereas the loader's last words are the cause.
+        let last = log.lines().last().filter(|line| !line.contains("] [MY-"));
+        first_errors(&log).unwrap_or_else(|| last.unwrap_or("its log has no error").to_owned())
     }
 
     fn command(&self, program: &Path) -> Result<Command> {
@@ -357,6 +367,13 @@ impl Scratch {
         std::fs::remove_file(self.launcher.data.join("auto.cnf"))?;
         Ok(self.launcher)
     }
+}
+
+fn first_errors(log: &str) -> Option<String> {
+    // The donor's relay logs are always missing.
+    let lines = log.lines().filter(|line| !line.contains("[Repl]"));
+    let errors = lines.filter_map(|line| Some(line.split_once("[ERROR] ")?.1));
+    Some(Vec::from_iter(errors.take(QUOTED_ERRORS)).join("; ")).filter(|errors| !errors.is_empty())
 }
 
 async fn shut_down(process: &mut Child, launcher: &Launcher) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Arguments of `seed` and `cutover`.
+//! Arguments of `check-source`, `seed` and `cutover`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,7 +6,29 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::{parse_duration, parse_group, parse_namespace};
-use crate::servers::args::Access;
+use crate::servers::args::{Access, SslMode};
+
+/// `check-source`.
+#[derive(Debug, Args)]
+pub(crate) struct CheckSource {
+    /// Address of the source.
+    #[arg(value_name = "HOST[:PORT]")]
+    pub(crate) address: String,
+    /// User name of the account with which the group will follow the source. Prompts for the password.
+    #[arg(long)]
+    pub(crate) user: String,
+    /// Read the password from this file instead of prompting.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// TLS mode, as in the mysql client. Default: verify the source with --ssl-ca, the system's CAs, or the CA that it presents.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) ssl_mode: Option<SslMode>,
+    /// CA certificates (PEM) for verifying the source's certificate.
+    #[arg(long, value_name = "FILE")]
+    #[arg(required_if_eq_any([("ssl_mode", "verify-ca"), ("ssl_mode", "verify_ca")]))]
+    #[arg(required_if_eq_any([("ssl_mode", "verify-identity"), ("ssl_mode", "verify_identity")]))]
+    pub(crate) ssl_ca: Option<PathBuf>,
+}
 
 /// `seed`.
 #[derive(Debug, Args)]
@@ -21,7 +43,7 @@ pub(crate) struct Seed {
     /// Replace the data that the group has.
     #[arg(long)]
     pub(crate) discard: bool,
-    /// Go on although a dump cannot copy this table (SCHEMA.TABLE) or user exactly. Repeat for more.
+    /// Go on although this variable, object (SCHEMA.NAME) or user differs from the source's. A refusal lists the names. Repeat for more.
     #[arg(long, value_name = "NAME")]
     pub(crate) accept_difference: Vec<String>,
     /// Connect to the source at this address, if this machine does not reach it at the one in the spec.
@@ -34,7 +56,7 @@ pub(crate) struct Seed {
 /// How a standby gets its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Method {
-    /// Copy the rows through this process. Needs only SELECT, and works across release series.
+    /// Copy the rows through this process. Needs only read privileges, and works across release series.
     Dump,
     /// Let the head clone the source. Needs BACKUP_ADMIN, the clone plugin and the same release series.
     Clone,

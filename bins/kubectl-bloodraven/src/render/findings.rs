@@ -4,12 +4,17 @@ use bloodraven_prerequisites::{Finding, Severity};
 
 /// Renders the findings and a summary line.
 pub(crate) fn findings(found: &[Finding]) -> String {
+    findings_about(found, "group")
+}
+
+/// The same, where a finding without a site is about `subject`.
+pub(crate) fn findings_about(found: &[Finding], subject: &str) -> String {
     let mut text = String::new();
     for finding in found {
         let place = finding
             .site
             .as_ref()
-            .map_or_else(|| "group".to_owned(), ToString::to_string);
+            .map_or_else(|| subject.to_owned(), ToString::to_string);
         text.push_str(&format!(
             "{:<8} {place}: {}\n",
             finding.severity.as_str(),

@@ -29,7 +29,7 @@ pub(crate) use caches::cache_problem;
 pub(crate) use detail::detail;
 pub(crate) use dry_run::dry_run;
 pub(crate) use explain::{PastRuns, explain, explanation};
-pub(crate) use findings::findings;
+pub(crate) use findings::{findings, findings_about};
 pub(crate) use list::list;
 pub(crate) use operations::operation_rows;
 pub(crate) use run_history::{message_log, runs};

@@ -71,6 +71,10 @@ pub(super) fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&
         ),
         (!seen.has_controllers || lacks_controller, Section::WithoutLeader.link()),
         (standby::summary::source_problem(group).is_some(), SOURCE_NOT_FOLLOWED),
+        (
+            standby::former_source::late_writes(group).is_some(),
+            Section::FormerSourceWritten.link(),
+        ),
         (seen.has_writer && durability::is_alone(group), PRIMARY_ALONE),
         (!seen.can_fail_over, FAILOVER_NOT_READY),
         (is_under_way, Section::FailoverStuck.link()),

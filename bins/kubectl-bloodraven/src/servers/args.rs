@@ -129,12 +129,19 @@ pub(crate) struct Access {
 impl Access {
     /// The TLS settings, if an option chooses them.
     pub(crate) fn tls(&self) -> Option<ClientTls> {
-        Some(match (self.ssl_mode, self.ssl_ca.clone()) {
+        SslMode::choose(self.ssl_mode, self.ssl_ca.clone())
+    }
+}
+
+impl SslMode {
+    /// The TLS settings, if `--ssl-mode` or `--ssl-ca` chooses them.
+    pub(crate) fn choose(mode: Option<Self>, authority: Option<PathBuf>) -> Option<ClientTls> {
+        Some(match (mode, authority) {
             (None, None) => return None,
-            (Some(SslMode::Disabled), _) => ClientTls::new(TlsMode::Disabled, None),
-            (Some(SslMode::Required), _) => ClientTls::new(TlsMode::Required, None),
-            (Some(SslMode::VerifyCa) | None, file) => ClientTls::new(TlsMode::VerifyCa, file),
-            (Some(SslMode::VerifyIdentity), file) => ClientTls::new(TlsMode::VerifyIdentity, file),
+            (Some(Self::Disabled), _) => ClientTls::new(TlsMode::Disabled, None),
+            (Some(Self::Required), _) => ClientTls::new(TlsMode::Required, None),
+            (Some(Self::VerifyCa) | None, file) => ClientTls::new(TlsMode::VerifyCa, file),
+            (Some(Self::VerifyIdentity), file) => ClientTls::new(TlsMode::VerifyIdentity, file),
         })
     }
 }

@@ -3,20 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bloodraven_mysql::{Administrator, AdministratorError, MysqlOptions};
-use bloodraven_ports::ServerAddress;
+use bloodraven_mysql::{Administrator, AdministratorError, MysqlDatabase, MysqlOptions, MysqlSession};
+use bloodraven_ports::{Database as _, ServerAddress};
 use bloodraven_prerequisites::Table;
 use bloodraven_types::SiteName;
 
 /// The longest pause on a waiting session. Load balancers in front of an API server commonly close a connection, and
 /// with it a forwarded port, after 60 idle seconds.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A server's address and the credentials for it.
 pub(crate) struct Target {
     pub(super) address: ServerAddress,
-    /// The host name that the server's certificate must be valid for.
-    pub(super) certificate_host: String,
     /// The error if the server cannot be verified.
     pub(super) options: Result<MysqlOptions, String>,
 }
@@ -28,7 +26,16 @@ impl Target {
             .options
             .as_ref()
             .map_err(|problem| AdministratorError::Unreachable(problem.clone()))?;
-        Administrator::connect(options, &self.address, Some(&self.certificate_host)).await
+        Administrator::connect(options, &self.address).await
+    }
+
+    /// Opens a session like those of the controllers, which can change the server's role.
+    pub(crate) async fn open(&self, statement_timeout: Duration) -> anyhow::Result<MysqlSession> {
+        let options = MysqlOptions {
+            statement_timeout,
+            ..self.options.clone().map_err(anyhow::Error::msg)?
+        };
+        Ok(MysqlDatabase::new(options).open(&self.address).await?)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use bloodraven_mysql::{AdministratorError, MysqlOptions};
+use bloodraven_mysql::{AdministratorError, ClientTls, Host, MysqlOptions};
 use bloodraven_ports::Password;
 use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
@@ -101,11 +101,13 @@ pub(crate) fn target(site: &SiteSpec, route: &Route, login: &Credentials) -> Tar
     let password = Password::from(login.password.clone());
     Target {
         address: route.address(site),
-        certificate_host: site.host.clone(),
         options: route.tls.clone().map(|tls| MysqlOptions {
             connect_timeout: CONNECT_TIMEOUT,
             program_name: "kubectl-bloodraven".to_owned(),
-            tls,
+            tls: ClientTls {
+                server_name: Host::parse(&site.host).ok(),
+                ..tls
+            },
             ..MysqlOptions::new(&login.user, password.clone(), &login.user, password)
         }),
     }
@@ -201,7 +203,10 @@ mod tests {
             (target.address.host.as_str(), target.address.port),
             ("127.0.0.1", 40_000)
         );
-        assert_eq!(target.certificate_host, site.host);
+        assert_eq!(
+            target.options.unwrap().tls.server_name,
+            Some(Host::parse(&site.host).unwrap())
+        );
     }
 
     /// The finding for a server that cannot be inspected suggests a command, whether the login was denied or the server

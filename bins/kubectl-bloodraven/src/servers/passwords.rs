@@ -101,12 +101,7 @@ async fn read_administrator(server: &Server, access: &Access) -> anyhow::Result<
     let Some(user) = access.user.clone() else {
         return Ok(None);
     };
-    let password = match &access.password_file {
-        Some(path) => read_password_file(path)?,
-        None => rpassword::prompt_password(format!("Password for {user}: "))
-            .context("cannot prompt for the password without a terminal; use --password-file or --secret")?
-            .into(),
-    };
+    let password = read_password(&user, access.password_file.as_deref())?;
     Ok(Some(Credentials { user, password }))
 }
 
@@ -241,6 +236,19 @@ fn account_credentials(
     Ok((user, trim_password(text, &format!("key {password}"))?))
 }
 
+/// Reads a password from the file, or else from the terminal.
+pub(crate) fn read_password(user: &str, file: Option<&Path>) -> anyhow::Result<SecretString> {
+    file.map_or_else(
+        || {
+            let typed = rpassword::prompt_password(format!("Password for {user}: "));
+            Ok(typed
+                .context("cannot prompt for the password without a terminal; use --password-file")?
+                .into())
+        },
+        read_password_file,
+    )
+}
+
 fn read_password_file(path: &Path) -> anyhow::Result<SecretString> {
     let bytes = std::fs::read(path).with_context(|| format!("reading the password from {}", path.display()))?;
     let place = path.display().to_string();
@@ -249,7 +257,7 @@ fn read_password_file(path: &Path) -> anyhow::Result<SecretString> {
 
 /// Decodes UTF-8 text, and rejects the encodings that PowerShell's `>` and Notepad produce, whose extra bytes would be
 /// sent as part of the password. `bloodraven-service` checks its files in the same way.
-fn decode_utf8<'a>(bytes: &'a [u8], place: &str) -> anyhow::Result<&'a str> {
+pub(crate) fn decode_utf8<'a>(bytes: &'a [u8], place: &str) -> anyhow::Result<&'a str> {
     let flaw = match (bytes, std::str::from_utf8(bytes)) {
         ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => "is UTF-16 text",
         (_, Err(_)) => "is not UTF-8 text",
@@ -261,7 +269,7 @@ fn decode_utf8<'a>(bytes: &'a [u8], place: &str) -> anyhow::Result<&'a str> {
 }
 
 /// Strips the trailing line break that editors add, as the controllers and sidecars do. Rejects an empty password.
-fn trim_password(text: &str, place: &str) -> anyhow::Result<SecretString> {
+pub(crate) fn trim_password(text: &str, place: &str) -> anyhow::Result<SecretString> {
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() {
         bail!("{place} is empty; expected a password");

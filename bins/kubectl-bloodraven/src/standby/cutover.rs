@@ -51,9 +51,16 @@ pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Cutover) -
     follow(server, &group, &request, options.wait).await
 }
 
-pub(super) fn new_request(group: &Group, options: &Cutover) -> anyhow::Result<CutoverRequest> {
+pub(super) fn new_id() -> anyhow::Result<String> {
+    Ok(format!(
+        "{:016x}",
+        getrandom::u64().context("generating the request's ID")?
+    ))
+}
+
+fn new_request(group: &Group, options: &Cutover) -> anyhow::Result<CutoverRequest> {
     let mut request = CutoverRequest {
-        id: format!("{:016x}", getrandom::u64().context("generating the request's ID")?),
+        id: new_id()?,
         ..CutoverRequest::default()
     };
     (request.generation, request.time) = (standby::next_generation(group), Some(crate::clock::now()));
@@ -62,7 +69,7 @@ pub(super) fn new_request(group: &Group, options: &Cutover) -> anyhow::Result<Cu
 }
 
 /// Replaces the request that `known` has, unless another command has done that first or the group has been cut over.
-pub(super) async fn write_request(
+async fn write_request(
     server: &Server,
     known: &Group,
     annotation: &str,

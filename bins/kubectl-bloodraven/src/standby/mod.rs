@@ -1,14 +1,13 @@
 //! The commands for a group that follows an outside source.
 
 mod accounts;
-pub(crate) mod checks;
+pub(crate) mod check_source;
 pub(crate) mod cutover;
+mod differences;
 mod dump;
 mod handover;
-mod rows;
 pub(crate) mod seed;
-mod snapshot;
-mod sql;
+pub(crate) mod source;
 
 use std::time::Duration;
 
@@ -20,21 +19,6 @@ use bloodraven_types::text::counted;
 use futures::StreamExt as _;
 
 use crate::api::Server;
-
-/// The tables and accounts whose copy may differ.
-#[derive(Clone, Debug)]
-struct Accepted(Vec<String>);
-
-impl Accepted {
-    /// Returns the problem as a warning if it is accepted, and otherwise as an error.
-    fn require(&self, name: &str, problem: String) -> anyhow::Result<String> {
-        anyhow::ensure!(
-            self.0.iter().any(|accepted| accepted == name),
-            "{problem}; to go on regardless, pass --accept-difference {name:?}"
-        );
-        Ok(problem)
-    }
-}
 
 /// Watches a group until `find` returns something. `None` after `limit`.
 async fn wait_for<T>(

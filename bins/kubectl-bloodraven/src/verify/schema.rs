@@ -5,8 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bloodraven_types::sql::{quoted, system_schemas};
 
-use super::session::{Session, literal, text};
+use super::session::{Session, text};
 
 /// In how many comparisons in a row an object must differ in the same way. DDL has no snapshots, so an object that is created
 /// and dropped in a loop can look unchanged on the primary.
@@ -87,10 +88,12 @@ impl fmt::Display for Object {
 }
 
 pub(super) async fn list_schemas(session: &mut Session) -> anyhow::Result<BTreeSet<String>> {
-    let query = "SELECT schema_name FROM information_schema.schemata \
-         WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')";
+    let query = format!(
+        "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN {}",
+        system_schemas()
+    );
     Ok(session
-        .query(query)
+        .query(&query)
         .await?
         .iter()
         .map(|row| text(row, "schema_name").to_owned())
@@ -104,7 +107,7 @@ pub(super) async fn read_objects(session: &mut Session, schema: &str) -> anyhow:
         let only_tables = if view == "columns" {
             format!(
                 "AND table_name NOT IN (SELECT table_name FROM information_schema.views WHERE table_schema = {})",
-                literal(schema)
+                quoted(schema)
             )
         } else {
             String::new()
@@ -112,7 +115,7 @@ pub(super) async fn read_objects(session: &mut Session, schema: &str) -> anyhow:
         format!(
             "SELECT {kind} AS kind, {name} AS name, SUM(CRC32(CRC32(CONCAT_WS(BINARY ',', {definition})))) AS digest \
              FROM information_schema.{view} WHERE {schema_column} = {} {only_tables} GROUP BY 1, 2",
-            literal(schema)
+            quoted(schema)
         )
     });
     let mut objects: BTreeMap<Object, String> = BTreeMap::new();

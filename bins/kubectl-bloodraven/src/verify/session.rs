@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use bloodraven_prerequisites::Table;
 use bloodraven_types::inspection::query::Row;
+use bloodraven_types::source::accounts::parse_grants;
+use bloodraven_types::sql::quoted;
 use bloodraven_types::{ServerUuid, SiteName};
 
 use crate::servers::client::{Client, Refusal, Target};
@@ -52,14 +54,9 @@ impl Session {
             self.server
         );
         let grants = client.query(site, "SHOW GRANTS").await?.concat();
-        let grants: Vec<&String> = grants.iter().flat_map(Row::values).flatten().collect();
-        let global = grants
-            .iter()
-            .filter_map(|grant| grant.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
-        let global: Vec<&str> = global.flat_map(|(names, _)| names.split(", ")).collect();
+        let grants = parse_grants(&grants);
         ensure!(
-            PRIVILEGES.iter().all(|name| global.contains(name))
-                && !grants.iter().any(|grant| grant.starts_with("REVOKE")),
+            PRIVILEGES.iter().all(|name| grants.has_everywhere(name)),
             "the account cannot see all objects; grant it {} on *.*, without partial revokes",
             PRIVILEGES.join(", ")
         );
@@ -116,7 +113,7 @@ impl Session {
             let step = limit.saturating_sub(started.elapsed()).as_secs_f64().clamp(0.001, 5.0);
             let wait = format!(
                 "SELECT WAIT_FOR_EXECUTED_GTID_SET({}, {step}) AS timed_out",
-                literal(position)
+                quoted(position)
             );
             let is_reached = first(
                 &self.query_within(&wait, Duration::from_secs_f64(step)).await?,
@@ -166,13 +163,4 @@ pub(super) fn text<'a>(row: &'a Row, column: &str) -> &'a str {
 /// The same for the first row.
 pub(super) fn first<'a>(rows: &'a [Row], column: &str) -> &'a str {
     rows.first().map_or("", |row| text(row, column))
-}
-
-pub(super) fn identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
-/// A string literal for the session's `sql_mode`.
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

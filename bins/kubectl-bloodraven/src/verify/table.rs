@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bloodraven_mysql_admin::table::rows::{Column, row_hash};
 use bloodraven_types::inspection::query::Row;
+use bloodraven_types::sql::{identifier, quoted};
 
-use super::session::{QUERY_TIMEOUT, Session, first, identifier, literal, text};
+use super::session::{QUERY_TIMEOUT, Session, first, text};
 
 /// The other engines keep no rows across a restart, or none of their own. Opening a MEMORY table on a replica can also log an
 /// errant transaction.
@@ -58,8 +60,8 @@ impl TablePlan {
     pub(super) async fn read(primary: &mut Session, schema: &str, table: &str) -> anyhow::Result<Option<Self>> {
         let filter = format!(
             "WHERE table_schema = {} AND table_name = {}",
-            literal(schema),
-            literal(table)
+            quoted(schema),
+            quoted(table)
         );
         let engine = primary
             .query(&format!("SELECT engine FROM information_schema.tables {filter}"))
@@ -79,14 +81,17 @@ impl TablePlan {
             // In a snapshot, a secondary index with frequent updates can take minutes for a few rows.
             None => (format!("{name} USE INDEX ()"), Vec::new()),
         };
-        // CRC32 is linear, so values that two rows have swapped could cancel out. Hashing the digits of each hash prevents that.
-        let hashes: Vec<String> = columns.iter().map(column_hash).collect();
+        let hashed = Vec::from_iter(
+            columns
+                .iter()
+                .map(|row| Column::new(text(row, "column_name"), text(row, "data_type"))),
+        );
         Ok(STORING_ENGINES.contains(&first(&engine, "engine")).then(|| Self {
             name,
             has_snapshots: first(&engine, "engine") == "InnoDB",
             source,
             key,
-            row_hash: format!("CRC32(CONCAT_WS(',', ''{}))", hashes.concat()),
+            row_hash: row_hash(&hashed),
         }))
     }
 
@@ -197,7 +202,7 @@ impl TablePlan {
             );
             literals.push(match &column.notation {
                 Notation::Number => exact.to_owned(),
-                Notation::Temporal => literal(exact),
+                Notation::Temporal => quoted(exact),
                 Notation::Hexadecimal(character_set) => format!("_{character_set} X'{exact}'"),
             });
             readable.push(text(row, &format!("readable{index}")));
@@ -293,19 +298,6 @@ fn choose_index<'a>(columns: &[Row], parts: &'a [Row]) -> Option<(&'a str, Vec<K
         (!key.is_empty()).then_some(((is_unique, name == "PRIMARY", key.len()), name, key))
     });
     ranked.max_by_key(|(rank, ..)| *rank).map(|(_, name, key)| (name, key))
-}
-
-fn column_hash(column: &Row) -> String {
-    let name = identifier(text(column, "column_name"));
-    let value = match text(column, "data_type") {
-        // Its text has only six digits.
-        "float" => format!("{name} + 0e0"),
-        // All values that end with their own CRC32 have the same one. `HEX` of a large value would exceed `max_allowed_packet`.
-        "binary" | "varbinary" | "tinyblob" | "blob" | "vector" => format!("HEX({name})"),
-        "mediumblob" | "longblob" => format!("SHA2({name}, 256)"),
-        _ => name,
-    };
-    format!(", IFNULL(CRC32({value}), '')")
 }
 
 fn tuple(parts: &[&str]) -> String {

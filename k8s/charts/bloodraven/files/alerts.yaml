@@ -133,6 +133,15 @@ groups:
         annotations:
           summary: 'The standby {{ $labels.namespace }}/{{ $labels.group }} does not follow its source, or is over 5 minutes behind'
           runbook_url: k8s/runbook.md#mysqlsourcenotfollowed
+      - alert: MysqlFormerSourceWritten
+        expr: |-
+          max by (namespace, group) (
+            (bloodraven_former_source_transactions > 0) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The former source of {{ $labels.namespace }}/{{ $labels.group }} has accepted writes after the cutover'
+          runbook_url: k8s/runbook.md#mysqlformersourcewritten
       - alert: MysqlSiteNeedsReclone
         expr: |-
           (bloodraven_site_needs_reclone == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)

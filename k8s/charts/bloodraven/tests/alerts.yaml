@@ -461,3 +461,21 @@ tests:
       - eval_time: 15m
         alertname: MysqlSourceNotFollowed
         exp_alerts: *not-followed
+  - name: A write to the former source alerts at once
+    interval: 1m
+    input_series:
+      - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
+        values: 1x5
+      - series: bloodraven_former_source_transactions{job="b", instance="1", namespace="shop", group="orders"}
+        values: 0 0 3x3
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: MysqlFormerSourceWritten
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: MysqlFormerSourceWritten
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop, group: orders}
+            exp_annotations:
+              summary: The former source of shop/orders has accepted writes after the cutover
+              runbook_url: k8s/runbook.md#mysqlformersourcewritten

@@ -43,7 +43,9 @@ impl RestartBackoff {
         let since = |last: &Restart| now.saturating_sub(last.at);
         let pause = match restarts.get(&key) {
             Some(last) if since(last) < last.pause.min(longest) => return false,
-            Some(last) if since(last) < last.pause + BACKOFF_RESET_AFTER => (last.pause * 2).min(MAX_BACKOFF),
+            Some(last) if since(last) < last.pause + BACKOFF_RESET_AFTER => {
+                (last.pause * 2).min(longest.max(MAX_BACKOFF))
+            }
             Some(_) | None => INITIAL_BACKOFF,
         };
         restarts.insert(key, Restart { at: now, pause });

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::standby::{self, Finding, SourceView};
+use bloodraven_failover::standby::{Finding, SourceView};
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Database, DatabaseError, DatabaseSession, HostResponse, ServerAddress, SourceError, SourceRead,
 };
+use bloodraven_types::source::SourceSpec;
 use bloodraven_types::source::SourceState;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, GroupKey, SiteName};
@@ -143,10 +145,20 @@ impl<D: Database> SessionPool<D> {
         self.database.check_host(address, other_port, limit).await
     }
 
-    /// Reads the outside source of a standby.
+    /// Those of the source's transactions that may change the application's data or accounts.
+    pub(crate) async fn find_source_writes(
+        &self,
+        group: &Group,
+        source: &SourceSpec,
+        transactions: &GtidSet,
+    ) -> Result<GtidSet, SourceError> {
+        (self.database.find_source_writes(&group.into(), source, transactions)).await
+    }
+
+    /// Reads the outside source of a standby, or of a group that was one.
     pub(crate) async fn read_source(&self, group: &Group, read: SourceRead) -> Result<SourceView, Finding> {
         let removed = || Finding::new(SourceState::SourceRemoved, "spec.source was removed");
-        let source = standby::source_spec(group).ok_or_else(removed)?;
+        let source = group.spec.source.as_ref().ok_or_else(removed)?;
         let read = self.database.read_source(&group.into(), source, read).await;
         SourceView::try_from(read.map_err(|error| {
             let state = match error {

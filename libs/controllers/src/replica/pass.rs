@@ -127,6 +127,10 @@ impl<'a, P: Ports> Pass<'a, P> {
                 tracing::info!(group = %group.key, %site, %gtid, "committing an empty transaction to release commits that the replicas have already received");
                 self.session().await?.commit_empty_transactions(&gtid).await?;
             }
+            Action::Skip(gtid) => {
+                tracing::info!(group = %group.key, %site, %gtid, "skipping a statement of the source that changes nothing of the application's");
+                self.session.locked()?.commit_empty_transactions(&gtid).await?;
+            }
             Action::Record(change) => mandate::record(ctx, desired, &change).await?,
             Action::EndWaiver => mandate::end_waiver(ctx, desired).await?,
             Action::CountRestart => _ = ctx.restarts.try_restart(&group.key, site, ctx.clock.monotonic()),

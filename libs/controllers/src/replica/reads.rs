@@ -132,6 +132,7 @@ impl<P: Ports> Pass<'_, P> {
                 self.evidence.outside = Some(ctx.sessions.read_source(group, read).await.map(Box::new));
             }
             Read::RelayLog => self.evidence.relay_log = Some(self.session().await?.relay_log_files().await?),
+            Read::ApplierError => self.evidence.applier_error = Some(self.session().await?.applier_error()),
             Read::HasTables => self.evidence.has_tables = Some(self.session().await?.has_tables().await?),
             Read::Witnesses => {
                 let answers =

@@ -72,6 +72,8 @@ pub enum Report<'a> {
     CloneStarted(&'a SiteName),
     /// Whether the group is a standby, and its relation to its source.
     Standby(bool, Option<&'a SourceStatus>),
+    /// How many transactions the former source has committed after the cutover.
+    LateWrites(u64),
 }
 
 /// Receives the reports of all groups.
@@ -89,6 +91,7 @@ impl Drop for GaugeReset {
         let tell = |report: Report<'_>| (self.report)(&self.group.key, report);
         tell(Report::Held(false));
         tell(Report::Standby(false, None));
+        tell(Report::LateWrites(0));
         tell(Report::Archiving(None));
         tell(Report::FailoverReady(None));
         tell(Report::WaitCount(None));

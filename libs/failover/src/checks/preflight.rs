@@ -10,6 +10,7 @@ use bloodraven_types::enums::{Check, Severity};
 use bloodraven_types::fact::{Granted, Waiting};
 use bloodraven_types::observation::{BlockerKind, BlockingSession, EventStatus, ServerExamination};
 use bloodraven_types::preflight::{Finding, MissingRight, Rights};
+use bloodraven_types::sql::grants::Grants;
 use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName, WaitReason, Warning};
@@ -271,10 +272,10 @@ fn check_scheduled_events(
         .filter(|event| event.status == EventStatus::DisabledOnReplica)
         .map(|event| event.full_name())
         .collect();
-    let granted = parse_privileges(&server.grants);
-    let sees = granted.contains("EVENT");
+    let granted = Grants::parse(&server.grants);
+    let sees = is_granted(&granted, "EVENT");
     // MySQL 8.2 introduced `SET_ANY_DEFINER` to replace `SET_USER_ID`, which 8.4 no longer has.
-    let hands_over = sees && (granted.contains("SET_ANY_DEFINER") || granted.contains("SET_USER_ID"));
+    let hands_over = sees && (is_granted(&granted, "SET_ANY_DEFINER") || is_granted(&granted, "SET_USER_ID"));
     let detail = if !sees {
         "the controller account lacks EVENT, so scheduled events cannot be listed or handed over".to_owned()
     } else if waiting.is_empty() {
@@ -326,10 +327,10 @@ fn check_privileges(site: &SiteName, server: &ServerExamination) -> Vec<Finding>
 
 /// Describes each privilege that the controller account needs to change a server's role, and that its `SHOW GRANTS` lacks.
 pub fn describe_missing_privileges(grants: &[String]) -> Vec<String> {
-    let granted = parse_privileges(grants);
+    let granted = Grants::parse(grants);
     REQUIRED_PRIVILEGES
         .iter()
-        .filter(|(privilege, _)| !granted.contains(privilege))
+        .filter(|(privilege, _)| !is_granted(&granted, privilege))
         .map(|(privilege, purpose)| {
             format!("the controller account lacks {privilege}, which is required for {purpose}")
         })
@@ -357,42 +358,9 @@ fn visibility_findings(site: &SiteName, server: &ServerExamination, is_source: b
     found
 }
 
-/// Parses the global privileges from `SHOW GRANTS`, in upper case.
-fn parse_privileges(grants: &[String]) -> Privileges {
-    let mut privileges = Privileges::default();
-    for line in grants {
-        privileges.add_grant(line);
-    }
-    privileges
-}
-
-#[derive(Default)]
-struct Privileges {
-    granted: BTreeSet<String>,
-    all: bool,
-}
-
-impl Privileges {
-    /// Adds the privileges of a `GRANT A, B ON *.* TO …` line. `REVOKE` lines are ignored, because a partial revoke
-    /// does not remove a global privilege.
-    fn add_grant(&mut self, line: &str) {
-        let Some(list) = line
-            .strip_prefix("GRANT ")
-            .and_then(|rest| rest.split_once(" ON *.* TO "))
-            .map(|(list, _)| list)
-        else {
-            return;
-        };
-        for privilege in list.split(',').map(|one| one.trim().to_ascii_uppercase()) {
-            self.all |= privilege == "ALL PRIVILEGES" || privilege == "ALL";
-            self.granted.insert(privilege);
-        }
-    }
-
-    /// Whether the privilege is granted. `SUPER` implies the dynamic privileges that were split from it.
-    fn contains(&self, privilege: &str) -> bool {
-        self.all || self.granted.contains(privilege) || (privilege.contains("_ADMIN") && self.granted.contains("SUPER"))
-    }
+/// Whether a global privilege is granted. `SUPER` implies the dynamic privileges that were split from it.
+fn is_granted(grants: &Grants, privilege: &str) -> bool {
+    grants.has_global(privilege) || privilege.contains("_ADMIN") && grants.has_global("SUPER")
 }
 
 /// Converts each component's report of its Kubernetes permissions to findings (report B62).

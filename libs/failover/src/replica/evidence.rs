@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::relay_log::RelayLogFiles;
@@ -59,6 +60,7 @@ pub enum Read {
     },
     HasTables,
     RelayLog,
+    ApplierError,
     HoldsLease {
         server: ServerUuid,
     },
@@ -137,6 +139,8 @@ pub struct Evidence {
     pub has_tables: Option<bool>,
     /// The applier's limit, and the files ahead of it.
     pub relay_log: Option<RelayLogFiles>,
+    /// Why the applier has stopped.
+    pub applier_error: Option<Option<ApplierError>>,
     /// Whether the server holds the write lease, or the group has none.
     pub holds_lease: Option<bool>,
     /// The state of those of the sites that respond quickly.

@@ -64,6 +64,8 @@ pub enum Action {
     AdoptOnSource(GtidSet),
     /// Commits an empty transaction with this GTID, whose acknowledgement also covers the commits before it.
     ReleaseCommits(GtidSet),
+    /// Commits an empty transaction in the place of the one that the head has failed to apply.
+    Skip(GtidSet),
     /// Writes the status, on the condition that the mandate holds.
     Record(RecordChange),
     /// Removes the annotation that waives the floor.
@@ -142,6 +144,10 @@ impl Actions {
 
     pub(super) fn of(action: impl Into<Action>) -> Self {
         Self(vec![action.into()])
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(super) fn and(self, action: impl Into<Action>) -> Self {

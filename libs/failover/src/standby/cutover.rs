@@ -1,8 +1,8 @@
 //! Decides whether a standby may be made writable.
 //!
-//! The proof is a live read of a source that is read-only and has no transaction that the head lacks. It is repeated once the
-//! head has been detached. A source that is itself a group would make its primary writable again, so it must have become a
-//! standby first, which the request states.
+//! The proof is a live read of a source to which [nobody can write](super::writers), and which has no transaction that the head
+//! lacks. It is repeated once the head has been detached. A source that is itself a group would make its primary writable
+//! again, so it must have become a standby first, which the request states.
 
 use std::time::Duration;
 
@@ -12,14 +12,16 @@ use bloodraven_types::source::{Cutover, CutoverRequest, CutoverState, SourceStat
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName, Timestamp, plugin};
 
-use super::head;
 use super::source::{Finding, SourceView};
+use super::{head, writers};
 use crate::repair::reclone::has_discarded_data;
 use crate::view::{ServerView, recorded};
 use crate::{durability, fitness};
 
 /// How long a request without a timeout waits for its proof.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// More missing transactions are quicker to wait for than to examine.
+const MAX_HEARTBEATS: u128 = 10;
 /// How far the clock of the requester may be behind.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
@@ -173,12 +175,23 @@ pub fn judge(
         return Verdict::Wait(status.message.clone());
     }
     if !source.read_only {
-        return Verdict::AwaitSource(
-            "the source accepts writes; set read_only=ON there, and super_read_only=ON if you can".to_owned(),
-        );
+        let writers = status.and_then(|status| status.writers.as_ref());
+        return Verdict::AwaitSource(writers.map_or_else(
+            || "the source accepts writes; set read_only=ON there, and super_read_only=ON if you can".to_owned(),
+            |writers| format!("the source accepts writes, and {writers}"),
+        ));
+    }
+    let known = status.map(|status| status.super_users.as_slice()).unwrap_or_default();
+    let is_fenced = source.super_read_only || request.source_gtid_set.is_some();
+    let writers = writers::describe(source.accounts.as_ref(), known).filter(|_| !is_fenced);
+    if let Some(writers) = writers.clone().filter(|_| !request.accept_loss) {
+        return Verdict::AwaitSource(writers);
     }
     let stated = request.source_gtid_set.as_deref().unwrap_or_default();
-    let Ok(goal) = stated.parse::<GtidSet>().map(|stated| stated.union(&source.logged)) else {
+    let Ok(goal) = stated
+        .parse::<GtidSet>()
+        .map(|stated| stated.union(&source.logged).subtract(&source.dispensable))
+    else {
         return Verdict::Refuse(format!("the request has an invalid GTID set: {stated:?}"));
     };
     let has_failed = status.filter(|status| status.state == SourceState::ReplicationFailed && request.accept_loss);
@@ -188,22 +201,25 @@ pub fn judge(
     if !head.executed.contains(&goal) && errant.is_empty() && stuck.is_none() {
         return Verdict::CatchUp(goal);
     }
-    if let Some(doubt) = doubt {
+    if let Some(doubt) = doubt.or(writers.map(|_| "some accounts of the source may ignore read_only".to_owned())) {
         return force(group, request, head, Some(source), &doubt);
     }
-    let advice = if source.super_read_only {
-        ""
-    } else {
-        "; the source has super_read_only=OFF, so its administrators can still write there"
-    };
     Verdict::Proceed(Outcome {
         is_forced: false,
         lost: GtidSet::new(),
         message: format!(
-            "the source {} is read-only, and the group has all of its transactions{advice}",
+            "the source {} accepts no writes, and the group has all of its transactions",
             source.server_uuid
         ),
     })
+}
+
+/// The few transactions that the head lacks, if they may be a provider's heartbeats. Those continue under `read_only`, and a head that
+/// is far away would never have the latest one.
+pub fn find_possible_heartbeats(verdict: &Verdict, head: &ServerView, source: &SourceView) -> Option<GtidSet> {
+    let is_managed = (source.accounts.as_ref()).is_some_and(|accounts| accounts.provider.is_some());
+    let missing = source.logged.subtract(&head.executed);
+    (matches!(verdict, Verdict::CatchUp(_)) && is_managed && missing.count() <= MAX_HEARTBEATS).then_some(missing)
 }
 
 /// The decision when there is no proof, for the reason `doubt`.

@@ -10,12 +10,16 @@
 //! Three things keep the sites read-only, each on its own: the sidecars fence them and refuse to take the lease, the topology
 //! manager fences them, and the one procedure that makes a server writable refuses.
 
+pub mod applier;
 pub mod cutover;
+pub mod former_source;
+pub mod handover;
 pub mod head;
 pub mod received;
 pub mod record;
 mod source;
 pub mod summary;
+pub mod writers;
 
 use bloodraven_types::annotation::STANDBY;
 use bloodraven_types::group::ClaimKind;

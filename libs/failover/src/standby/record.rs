@@ -7,6 +7,7 @@ use bloodraven_types::source::{ComparedSource, CutoverState, SourceState, Source
 use bloodraven_types::{Group, GroupStatus, SiteName, Timestamp};
 
 use super::source::{Finding, SourceView};
+use super::writers;
 use crate::lineage::record_promotion;
 use crate::repair::reclone::{count_transactions, has_discarded_data};
 use crate::view::{ServerView, primary};
@@ -67,7 +68,10 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
         record_takeover(group, source);
     }
     let address = super::source_spec(group).map(|source| source.address());
-    let is_replaced = super::is_being_seeded(group) || crate::restore::unfinished(group).is_some();
+    // A seed may give up before it has changed anything.
+    let is_emptied = (crate::fitness::status_of(group, site).and_then(crate::view::recorded::executed))
+        .is_some_and(|executed| has_discarded_data(&executed));
+    let is_replaced = super::is_being_seeded(group) && is_emptied || crate::restore::unfinished(group).is_some();
     let Some(status) = group.status.source.as_deref_mut() else {
         return;
     };
@@ -78,6 +82,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
             status.gtid_executed,
             status.last_seen,
         ) = (address, None, None, None);
+        (status.writers, status.super_users) = (None, Vec::new());
     }
     if is_replaced {
         (status.discarded_gtid, status.harmless_gtid, status.skipped_gtid) = (None, None, None);
@@ -95,6 +100,7 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     let Some((head, source)) = followed.head.as_ref().zip(followed.source.as_ref()) else {
         return;
     };
+    record_writers(status, source);
     record_skipped(status, head, source);
     record_lag(status, head, source, now);
     status.server_uuid = Some(source.server_uuid);
@@ -104,6 +110,15 @@ pub fn observe(group: &mut Group, site: &SiteName, followed: &Followed, now: Tim
     if status.state == SourceState::Diverged {
         let own = head.transactions().only_from(source.server_uuid.as_uuid());
         add_to(&mut status.discarded_gtid, &own.subtract(&source.logged));
+    }
+}
+
+/// Records who ignores `read_only`. A source that is a group has a fence instead.
+fn record_writers(status: &mut SourceStatus, source: &SourceView) {
+    let accounts = source.accounts.as_ref();
+    status.writers = writers::describe(accounts, &status.super_users).filter(|_| !source.is_in_group);
+    if let Some(accounts) = accounts.filter(|_| !source.is_in_group) {
+        status.super_users = writers::track_super_users(accounts, &status.super_users);
     }
 }
 
@@ -191,7 +206,7 @@ pub fn record_events(group: &mut Group, source: &SourceView) {
     }));
 }
 
-fn add_to(recorded: &mut Option<String>, more: &GtidSet) {
+pub(super) fn add_to(recorded: &mut Option<String>, more: &GtidSet) {
     if !more.is_empty() {
         let known: GtidSet = recorded.as_deref().and_then(|set| set.parse().ok()).unwrap_or_default();
         *recorded = Some(known.union(more).to_string());
@@ -242,7 +257,9 @@ pub fn end(group: &mut Group) -> Option<String> {
     let status = group.status.source.as_deref_mut();
     let status = status.filter(|status| !is_standby && status.state != SourceState::CutOver)?;
     (status.state, status.seconds_behind_source, status.missing_transactions) = (SourceState::CutOver, None, None);
-    status.message = "the group was cut over from this source, and ignores it".to_owned();
+    (status.writers, status.super_users) = (None, Vec::new());
+    status.message =
+        "the group was cut over from this source, and watches it for writes while spec.source names it".to_owned();
     let Some(cutover) = &mut status.cutover else {
         return Some(status.message.clone());
     };

@@ -23,6 +23,8 @@ pub struct SourceView {
     pub logged: GtidSet,
     /// `gtid_purged`.
     pub purged: GtidSet,
+    /// Those of its transactions that are known to change only a provider's own tables and accounts.
+    pub dispensable: GtidSet,
 }
 
 impl TryFrom<SourceObservation> for SourceView {
@@ -48,6 +50,7 @@ impl TryFrom<SourceObservation> for SourceView {
         Ok(Self {
             logged: executed.union(&owned),
             purged: parse(&observation.gtid_purged)?,
+            dispensable: GtidSet::new(),
             executed,
             observation,
         })

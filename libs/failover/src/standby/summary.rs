@@ -25,7 +25,7 @@ pub fn following(group: &Group) -> Option<ConditionState> {
         |status| ConditionState {
             holds: status.state == SourceState::Following,
             reason: status.state.as_str(),
-            message: status.message.clone(),
+            message: super::former_source::describe_late_writes(group).unwrap_or_else(|| status.message.clone()),
         },
     ))
 }

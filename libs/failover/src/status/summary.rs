@@ -325,6 +325,9 @@ fn degraded_condition(group: &Group) -> ConditionState {
     if let Some(message) = describe_blocked_commits(&sites, primary) {
         return is(code::COMMITS_BLOCKED, message);
     }
+    if let Some(message) = standby::former_source::describe_late_writes(group) {
+        return is("FormerSourceWritten", message);
+    }
     if durability::is_alone(group) {
         let cause = Some(&silent)
             .filter(|silent| !silent.is_empty())

@@ -2,11 +2,13 @@
 
 use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Follow, Mandate, Plan, Then};
 use bloodraven_failover::standby::cutover::{Verdict, judge};
+use bloodraven_failover::standby::handover::{Handover, Options, Step};
 use bloodraven_failover::standby::{self, Finding, Mark, SourceView, head, record};
 use bloodraven_failover::view::ServerView;
-use bloodraven_types::annotation::STANDBY;
+use bloodraven_types::annotation::{CUTOVER, STANDBY};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
+use bloodraven_types::source::accounts::SourceAccounts;
 use bloodraven_types::source::{
     ComparedSource, CutoverRequest, SourceObservation, SourceSpec, SourceState, WritesStopped,
 };
@@ -39,6 +41,7 @@ fn view(name: &str, count: u32) -> ServerView {
 fn source(change: impl FnOnce(&mut SourceObservation)) -> SourceView {
     let mut source = SourceObservation::new(OUTSIDE.parse::<ServerUuid>().unwrap(), "8.0.33".to_owned());
     (source.read_only, source.gtid_executed) = (true, format!("{OUTSIDE}:1-10"));
+    source.accounts = Some(SourceAccounts::default());
     change(&mut source);
     source.try_into().unwrap()
 }
@@ -90,6 +93,20 @@ fn a_cutover_needs_its_proof() {
     let owned = source(|source| source.gtid_owned = format!("{OUTSIDE}:11"));
     for (case, applied, source, expected) in [
         ("equal", 10, Some(source(|_| {})), ["proven", "proven"]),
+        (
+            "unknown accounts",
+            10,
+            Some(source(|source| source.accounts = None)),
+            ["await", "forced"],
+        ),
+        (
+            "super_read_only",
+            10,
+            Some(source(|source| {
+                (source.accounts, source.super_read_only) = (None, true)
+            })),
+            ["proven", "proven"],
+        ),
         ("behind", 9, Some(source(|_| {})), ["catch up", "catch up"]),
         ("committing", 10, Some(owned), ["catch up", "catch up"]),
         ("ahead", 11, Some(source(|_| {})), ["refuse", "forced"]),
@@ -391,4 +408,48 @@ fn the_applier_passes_only_compared_files() {
         };
         assert_eq!(followed.withheld.to_string(), withheld, "{case}");
     }
+}
+
+/// Of two opposite `cutover --from` commands, at most one leaves a request, in whichever order they begin and take their steps.
+#[test]
+fn opposite_handovers_never_both_succeed() {
+    let mut outcomes = [0; 3];
+    for order in 0..1_u32 << 10 {
+        // Both are standbys after an interrupted move, and their writes have stopped.
+        let mut groups = [standby(), standby()];
+        for (index, group) in groups.iter_mut().enumerate() {
+            let [own, other] = [index, 1 - index].map(|number| format!("99999999-0000-4000-8000-00000000000{number}"));
+            group.uid = bloodraven_types::ObjectUid::new(&own);
+            group.status.sites[0].server_uuid = own.parse().ok();
+            let status = group.status.source.as_mut().unwrap();
+            (status.server_uuid, status.writes_stopped) = (other.parse().ok(), Some(WritesStopped::default()));
+        }
+        let (mut runs, mut has_ended) = ([None, None], [false; 2]);
+        for first in (0..10).map(|bit| (order >> bit & 1) as usize) {
+            let (from, to) = (&groups[first], &groups[1 - first]);
+            let options = Options {
+                id: first.to_string(),
+                ..Options::default()
+            };
+            let Some(run) = &runs[first] else {
+                runs[first] = Some(Handover::begin(from, to, options).unwrap());
+                continue;
+            };
+            let (target, value) = match run.next(from, to, at(0)) {
+                Step::Yield(mark) if !has_ended[first] => (first, mark),
+                Step::Request(request) if !has_ended[first] => (1 - first, request),
+                Step::Yield(_) | Step::Request(_) | Step::Wait(_) | Step::Abandon(_) => {
+                    has_ended[first] = true;
+                    continue;
+                }
+            };
+            has_ended[first] = !value.yields;
+            groups[target].annotations.insert(CUTOVER.to_owned(), value.to_string());
+            let requests = groups
+                .iter()
+                .filter(|group| standby::cutover::pending(group, CUTOVER, None).is_some());
+            outcomes[requests.count()] += 1;
+        }
+    }
+    assert!(outcomes[1] > 0 && outcomes[2] == 0, "{outcomes:?}");
 }

@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use bloodraven_mysql_protocol::Malformed;
 use bloodraven_mysql_protocol::reply::OkPacket;
 use bloodraven_mysql_protocol::sql::{Effects, Kill, WRITE_VERBS, Words};
+use bloodraven_types::sql::identifier;
 use mysql_common::constants::Command;
 use tokio::time::Instant;
 
 use super::captured::{NO_ROLES, split_roles, typed_value};
-use super::settings::{BASELINE_VARIABLES, CLEAR_WARNINGS, SCHEMA_COLLATION, quote_identifier};
+use super::settings::{BASELINE_VARIABLES, CLEAR_WARNINGS, SCHEMA_COLLATION};
 use super::state::{Ending, RowCount, State};
 use crate::catalog::{self, sees_own_triggers};
 use crate::client_login::ID_ATTRIBUTE;
@@ -264,10 +265,7 @@ impl Link {
 
     /// Reads the state that no tracker reports, or pins the session if that is impossible.
     pub(super) async fn capture(&mut self, state: &mut State, variables: &[String]) -> Result<(), Error> {
-        let names: Vec<String> = variables
-            .iter()
-            .map(|name| format!("@{}", quote_identifier(name)))
-            .collect();
+        let names: Vec<String> = variables.iter().map(|name| format!("@{}", identifier(name))).collect();
         let variable = |name: &String| {
             let texts = text_columns([
                 format!("LEFT({name}, {MAX_NUMBER_CHARS})"),

@@ -1,5 +1,7 @@
 //! A session's default schema and system variables, and the statements that restore them.
 
+use bloodraven_types::sql::identifier;
+
 use mysql_common::constants::Command;
 
 use crate::upstream::{command, literal, query};
@@ -78,7 +80,7 @@ impl Settings {
             .iter()
             .any(|name| self.schema.eq_ignore_ascii_case(name.as_bytes()));
         if !is_public && (is_utf8 || self.schema.is_ascii()) {
-            let schema = quote_identifier(&String::from_utf8_lossy(&self.schema));
+            let schema = identifier(&String::from_utf8_lossy(&self.schema));
             checks.push((
                 format!("SHOW CREATE DATABASE {schema}"),
                 "a default schema that it can no longer select",
@@ -150,8 +152,4 @@ fn assignment(name: &str, value: &[u8]) -> String {
     } else {
         format!("SESSION {name} = {}", literal("utf8mb4", value))
     }
-}
-
-pub(super) fn quote_identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::LocalError;
+use bloodraven_types::sql::grants::Grants;
 use bloodraven_types::sql::{KILL_ROLE, PURGE_PRIVILEGES, quoted};
 
 use super::LocalServer;
@@ -110,9 +111,12 @@ impl LocalServer {
     pub async fn missing_purge_privileges(&self) -> Result<Vec<&'static str>, LocalError> {
         let answer = self.run_on_logs("SHOW GRANTS", "SHOW GRANTS").await?;
         let grants = rows(&answer, 0).iter();
-        let grants: Vec<String> = grants.filter_map(|row| row.get_opt(0)?.ok()).collect();
-        let has = |name: &str| grants.iter().any(|grant| grant.contains(name));
-        let missing: Vec<_> = PURGE_PRIVILEGES.iter().copied().filter(|name| !has(name)).collect();
+        let grants = Grants::parse(grants.filter_map(|row| row.get_opt::<String, _>(0)?.ok()));
+        let missing: Vec<_> = PURGE_PRIVILEGES
+            .iter()
+            .copied()
+            .filter(|name| !grants.has_global(name))
+            .collect();
         if !missing.is_empty() {
             // A session keeps the global privileges that it had at its login.
             self.close_log_session().await;

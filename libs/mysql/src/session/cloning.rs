@@ -54,9 +54,19 @@ impl MysqlSession {
         .await
     }
 
-    /// Takes the clone lock for the rest of this session, disconnects applications, and marks the server's data as
-    /// discarded.
+    /// Closes the server, and marks its data as discarded.
     pub(super) async fn prepare_for_clone(&self) -> Result<(), DatabaseError> {
+        let mark = format!(
+            "SET SESSION gtid_next = '{}:1'; BEGIN; COMMIT; SET SESSION gtid_next = 'AUTOMATIC'",
+            reclone::GIVEN_UP
+        );
+        self.close("", &mark).await?;
+        self.roll_back_prepared().await
+    }
+
+    /// Takes the clone lock for the rest of this session, disconnects applications, and lets administrators write. The
+    /// further `settings` take effect before that, and the `statements` follow at once.
+    pub(super) async fn close(&self, settings: &str, statements: &str) -> Result<(), DatabaseError> {
         let lock = Statement::read_only(format!("SELECT GET_LOCK('{CLONE_LOCK}', 0) AS taken"));
         let taken: Option<bool> = self
             .read(lock, self.statement_timeout(), |answer| {
@@ -73,14 +83,12 @@ impl MysqlSession {
         }
         // Running replication would keep writing to the data that is about to be discarded.
         self.execute_change("STOP REPLICA").await?;
-        self.execute_change("SET GLOBAL read_only = ON, GLOBAL offline_mode = ON")
-            .await?;
         self.execute_change(&format!(
-            "SET GLOBAL super_read_only = OFF; SET SESSION gtid_next = '{}:1'; BEGIN; COMMIT; SET SESSION gtid_next = 'AUTOMATIC'",
-            reclone::GIVEN_UP
+            "SET GLOBAL read_only = ON, GLOBAL offline_mode = ON{settings}"
         ))
         .await?;
-        self.roll_back_prepared().await
+        self.execute_change(&format!("SET GLOBAL super_read_only = OFF; {statements}"))
+            .await
     }
 
     /// Rolls back prepared XA transactions. They hold locks on tables that a clone must drop, so the clone would block

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_ports::{DatabaseError, SecretAge};
+use bloodraven_types::applier_error::ApplierError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -58,6 +59,8 @@ pub struct MysqlSession {
     binlog_filters: Option<Vec<String>>,
     /// The tablespaces that the server cannot decrypt, and when they were read.
     undecryptable: Option<(Vec<String>, Instant)>,
+    /// Why the applier had stopped at the last observation.
+    applier_error: Option<ApplierError>,
     /// The value of `Com_reset` and the first binary log events, as last read.
     first_events: (u64, Vec<String>),
 }
@@ -138,6 +141,7 @@ impl MysqlSession {
             had_proxies: false,
             binlog_filters: None,
             undecryptable: None,
+            applier_error: None,
             first_events: (0, Vec::new()),
         })
     }

@@ -13,6 +13,7 @@ use bloodraven_ports::{
     ServerObservation, SessionSnapshot,
 };
 use bloodraven_types::ServerUuid;
+use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
@@ -53,15 +54,14 @@ impl DatabaseSession for MysqlSession {
             .read(statement, self.statement_timeout(), rows::parse_observation)
             .await?;
         self.seen_at = Some(Instant::now());
-        for channel in seen
-            .channels
-            .iter_mut()
-            .filter(|channel| rows::has_follow_up_error(channel))
-        {
+        self.applier_error = None;
+        for channel in seen.channels.iter_mut().filter(|channel| channel.sql_error.is_some()) {
             let statement = Statement::read_only(rows::WORKER_ERRORS_QUERY);
             let parse = |answer: &ResultSets| rows::parse_worker_error(answer, &channel.name);
             match self.read(statement, self.statement_timeout(), parse).await {
-                Ok(Some(cause)) => channel.sql_error = Some(cause),
+                Ok(Some((error, description))) => {
+                    (self.applier_error, channel.sql_error) = (Some(error), Some(description))
+                }
                 // An account that may not read the workers' errors must still be able to probe.
                 Ok(None) | Err(DatabaseError::Refused { .. }) => {}
                 Err(error) => return Err(error),
@@ -161,6 +161,10 @@ impl DatabaseSession for MysqlSession {
 
     async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
         self.read_commit_activity().await
+    }
+
+    fn applier_error(&self) -> Option<ApplierError> {
+        self.applier_error.clone()
     }
 
     async fn blocked_writes(&mut self) -> Result<Option<LockWait>, DatabaseError> {
@@ -413,8 +417,8 @@ impl RoleStatements for MysqlSession {
         self.start_receiving_from(source).await
     }
 
-    async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
-        self.reset_channel("RESET REPLICA ALL", &GtidSet::new()).await
+    async fn reset_replica_discarding(&mut self, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        self.reset_channel("RESET REPLICA ALL", expendable).await
     }
 
     async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
@@ -446,11 +450,15 @@ impl RoleStatements for MysqlSession {
     }
 
     async fn start_replica(&mut self) -> Result<(), DatabaseError> {
-        self.execute_change("START REPLICA").await
+        self.start_threads("START REPLICA").await
     }
 
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
         self.run(Statement::enable_event(event)).await.map(drop)
+    }
+
+    async fn close_to_applications(&mut self) -> Result<(), DatabaseError> {
+        self.close(", GLOBAL event_scheduler = OFF", "DO 0").await
     }
 
     async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {

@@ -2,6 +2,7 @@
 
 use bloodraven_ports::DatabaseError;
 use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
+use bloodraven_types::source::provider::TABLE_PATTERNS;
 
 use super::MysqlSession;
 use crate::rows::{self, ResultSets, RowParseError, column, rows};
@@ -11,6 +12,8 @@ use crate::statement::{Statement, quoted};
 const MAX_FILES: usize = 16;
 /// `ER_ERROR_WHEN_EXECUTING_COMMAND`: the file does not exist, or cannot be read.
 const NO_SUCH_FILE: u16 = 1220;
+/// `ER_REPLICA_CHANNEL_SQL_THREAD_MUST_STOP`.
+const APPLIER_RUNS: u16 = 3085;
 
 impl MysqlSession {
     /// MySQL has no statement that lists the files, so their numbers are tried in turn.
@@ -49,13 +52,22 @@ impl MysqlSession {
         })
     }
 
+    /// MySQL forgets a filter at a restart, and accepts one only while the applier is stopped.
     pub(super) async fn start_applier_before(&self, file: &str) -> Result<(), DatabaseError> {
-        let text = format!(
+        let filter = format!(
+            "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ({}) FOR CHANNEL ''",
+            TABLE_PATTERNS.map(quoted).join(", ")
+        );
+        match self.execute_change(&filter).await {
+            Ok(()) | Err(DatabaseError::Refused { code: APPLIER_RUNS, .. }) => {}
+            Err(error) => return Err(error),
+        }
+        let start = format!(
             "START REPLICA SQL_THREAD UNTIL RELAY_LOG_FILE={}, RELAY_LOG_POS={}",
             quoted(file),
             RelayLogFiles::LIMIT_POSITION
         );
-        self.run(Statement::mutating(text)).await.map(drop)
+        self.start_threads(&start).await
     }
 }
 

@@ -3,6 +3,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, ReplicationSource, SecretAge};
+use bloodraven_types::applier_error::{ApplierError, RefusingSetting};
 use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
@@ -143,7 +144,29 @@ impl MysqlSession {
             self.execute_change("START REPLICA IO_THREAD").await?;
             self.set_delay(0).await?;
         }
-        self.execute_change("START REPLICA SQL_THREAD").await
+        self.start_threads("START REPLICA SQL_THREAD").await
+    }
+
+    /// Runs a `START REPLICA` that includes the applier. If that has stopped because a setting refused a definition which its source
+    /// has accepted, it starts without that setting.
+    pub(super) async fn start_threads(&self, start: &str) -> Result<(), DatabaseError> {
+        match self.applier_error.as_ref().and_then(ApplierError::refusing_setting) {
+            None => self.execute_change(start).await,
+            // Only the statement format of the binary log needs that check.
+            Some(RefusingSetting::TrustFunctionCreators) => {
+                (self.execute_change(&format!("SET GLOBAL log_bin_trust_function_creators = ON; {start}"))).await
+            }
+            // The applier's threads keep the value that they have started with.
+            Some(RefusingSetting::StrictMode) => {
+                const RESET: &str = "SET GLOBAL innodb_strict_mode = @strict";
+                let lenient = "SET @strict = @@GLOBAL.innodb_strict_mode; SET GLOBAL innodb_strict_mode = OFF";
+                let started = self.execute_change(&format!("{lenient}; {start}; {RESET}")).await;
+                if matches!(started, Err(DatabaseError::Refused { .. })) {
+                    self.execute_change(RESET).await?;
+                }
+                started
+            }
+        }
     }
 
     /// Kills appliers that are waiting for the rest of a partly received transaction.

@@ -193,6 +193,7 @@ impl<S: DatabaseSession> Locked<S> {
         kill_waiting_appliers() -> ();
         repoint_receiver(source: &ReplicationSource) -> ();
         reset_replica_all() -> ();
+        reset_replica_discarding(expendable: &GtidSet) -> ();
         detach_and_observe() -> (ServerObservation, GuardObservation);
         change_source(source: &ReplicationSource) -> ();
         change_source_discarding(source: &ReplicationSource, expendable: &GtidSet) -> ();
@@ -202,6 +203,7 @@ impl<S: DatabaseSession> Locked<S> {
         start_receiver() -> ();
         start_replica() -> ();
         enable_event(event: &ScheduledEvent) -> ();
+        close_to_applications() -> ();
         prepare_for_clone() -> ();
         disable_offline_mode() -> ();
         enable_offline_mode() -> ();

@@ -91,7 +91,15 @@ pub trait RoleStatements: Send {
     ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// `RESET REPLICA ALL` for all channels.
-    fn reset_replica_all(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn reset_replica_all(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send {
+        async { self.reset_replica_discarding(&GtidSet::new()).await }
+    }
+
+    /// Like `reset_replica_all`, for a relay log that may hold the unapplied transactions `expendable`, and no others.
+    fn reset_replica_discarding(
+        &mut self,
+        expendable: &GtidSet,
+    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// `stop_replica`, `reset_replica_all`, `observe`, then `read_guard_state`.
     fn detach_and_observe(
@@ -115,7 +123,8 @@ pub trait RoleStatements: Send {
     /// transaction is discarded.
     fn apply_relay_log(&mut self, drop_delay: bool) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Starts the applier, which stops without an error when it reaches the relay log file with this name.
+    /// Starts the applier, which stops without an error when it reaches the relay log file with this name. It leaves out the
+    /// tables of a managed service.
     fn apply_relay_log_before(&mut self, file: &str) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// `STOP REPLICA IO_THREAD` for all channels, after which the replica neither receives nor acknowledges anything.
@@ -129,6 +138,10 @@ pub trait RoleStatements: Send {
 
     /// Enables an event on this server. It stays disabled on the replicas, like every replicated event.
     fn enable_event(&mut self, event: &ScheduledEvent) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Stops replication and the event scheduler, and lets only administrators connect and write, for as long as this session lasts.
+    /// `read_only` stays ON.
+    fn close_to_applications(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Prepares the server to receive a clone, for as long as this session lasts. A clone requires
     /// `super_read_only=OFF`, so applications are locked out first and `read_only` stays ON. The server executes

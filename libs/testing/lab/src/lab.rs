@@ -343,7 +343,9 @@ impl Lab {
             return Ok(());
         }
         let series = options.series;
-        let template = run_blocking(move || Ok(mysql_template_of(&ExtractedTree::of_mysql(series)?)?)).await?;
+        let is_lower_case = (options.mysqld_config.iter()).any(|line| line == "lower_case_table_names=1");
+        let template =
+            run_blocking(move || Ok(mysql_template_of(&ExtractedTree::of_mysql(series)?, is_lower_case)?)).await?;
         try_join_all(self.state.mysql.iter().map(async |node| {
             let (own_node, own_template) = (node.clone(), template.clone());
             run_blocking(move || {

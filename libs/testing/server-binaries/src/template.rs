@@ -19,19 +19,22 @@ const INITIAL_REDO_CAPACITY: &str = "64M";
 /// # Errors
 /// `NotInstalled`, or the error of the step that failed.
 pub fn mysql_template() -> Result<PathBuf, InstallError> {
-    mysql_template_of(&ExtractedTree::of(Part::Mysql)?)
+    mysql_template_of(&ExtractedTree::of(Part::Mysql)?, false)
 }
 
-/// Like [`mysql_template`], for this installation.
+/// Like [`mysql_template`], for this installation. Only a new server takes `lower_case_table_names=1`.
 ///
 /// # Errors
 /// The error of the step that failed.
-pub fn mysql_template_of(tree: &ExtractedTree) -> Result<PathBuf, InstallError> {
+pub fn mysql_template_of(tree: &ExtractedTree, is_lower_case: bool) -> Result<PathBuf, InstallError> {
     let dir = Part::Mysql.dir();
     files::create_dir(&dir)?;
     let version = run("mysql", tree.std_command("usr/sbin/mysqld")?.arg("--version"))?;
     let version = version.split_whitespace().nth(2).unwrap_or("unknown").to_owned();
-    let archive = dir.join(format!("template-{version}.tar"));
+    let archive = dir.join(format!(
+        "template-{version}{}.tar",
+        if is_lower_case { "-lower-case" } else { "" }
+    ));
     if archive.is_file() {
         return Ok(archive);
     }
@@ -41,20 +44,26 @@ pub fn mysql_template_of(tree: &ExtractedTree) -> Result<PathBuf, InstallError> 
         let scratch = dir.join("template");
         files::remove_all(&scratch)?;
         files::create_dir(&scratch)?;
-        let made = make_template(tree, &scratch, &archive);
+        let made = make_template(tree, is_lower_case, &scratch, &archive);
         files::remove_all(&scratch)?;
         made?;
     }
     Ok(archive)
 }
 
-fn make_template(tree: &ExtractedTree, scratch: &Path, archive: &Path) -> Result<(), InstallError> {
+fn make_template(
+    tree: &ExtractedTree,
+    is_lower_case: bool,
+    scratch: &Path,
+    archive: &Path,
+) -> Result<(), InstallError> {
     let data = scratch.join("data");
     let config = scratch.join("my.cnf");
     let mut text = mysql_folders(tree);
     text.push_str(&format!("datadir={}\n", data.display()));
     text.push_str("innodb_temp_data_file_path=ibtmp1:12M:autoextend\nperformance_schema=OFF\nmysqlx=OFF\n");
     text.push_str(&format!("loose_innodb_redo_log_capacity={INITIAL_REDO_CAPACITY}\n"));
+    text.push_str(&format!("lower_case_table_names={}\n", u8::from(is_lower_case)));
     files::write_private(&config, text.as_bytes())?;
     let mut initialise = tree.std_command("usr/sbin/mysqld")?;
     initialise

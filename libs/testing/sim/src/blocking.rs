@@ -56,12 +56,12 @@ impl Statement {
             | Self::KillWaitingAppliers
             | Self::ReceiveFrom(_)
             | Self::FollowSource(..)
-            | Self::ResetReplicaAll
+            | Self::ResetReplicaAll(_)
             | Self::ChangeSource(..)
             | Self::StartReplica
             | Self::ApplyRelayLog { .. }
             | Self::ScheduledEvents
-            | Self::PrepareForClone
+            | Self::PrepareForClone { .. }
             | Self::CloneFrom(_)
             | Self::EnableOfflineMode
             | Self::DisableOfflineMode => None,

@@ -152,9 +152,12 @@ impl Server {
 
     /// The check that the adapter sends with each statement that can delete a relay log.
     pub(crate) fn check_relay_log_before(&self, statement: &Statement) -> Result<(), Refusal> {
-        if let Statement::ChangeSource(_, expendable) | Statement::FollowSource(_, expendable) = statement {
+        if let Statement::ChangeSource(_, expendable)
+        | Statement::FollowSource(_, expendable)
+        | Statement::ResetReplicaAll(expendable) = statement
+        {
             self.check_relay_log(expendable)
-        } else if matches!(statement, Statement::ReceiveFrom(_) | Statement::ResetReplicaAll) {
+        } else if matches!(statement, Statement::ReceiveFrom(_)) {
             self.check_relay_log(&GtidSet::new())
         } else {
             Ok(())

@@ -90,11 +90,16 @@ impl WorldState {
             Statement::ApplyRelayLog { drop_delay, limit } => {
                 server.apply_relay_log(*drop_delay, *limit, up_at).map_err(refuse)?
             }
-            Statement::ResetReplicaAll => server.reset_replica_all().map_err(refuse)?,
+            Statement::ResetReplicaAll(_) => server.reset_replica_all().map_err(refuse)?,
             Statement::ChangeSource(source, _) => server.change_source(source).map_err(refuse)?,
             Statement::StartReplica => server.start_replica(up_at).map_err(refuse)?,
             Statement::EnableEvent(event) => server.enable_event(event),
-            Statement::PrepareForClone => server.prepare_for_clone(call.session, now).map_err(refuse)?,
+            Statement::PrepareForClone { discards } => {
+                server.close_to_applications(call.session).map_err(refuse)?;
+                if *discards {
+                    server.give_up_data(now);
+                }
+            }
             Statement::EnableOfflineMode => server.go_offline(),
             Statement::DisableOfflineMode => server.offline_mode &= leaves_shut,
         }

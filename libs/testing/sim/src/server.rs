@@ -272,7 +272,7 @@ impl Server {
     }
 
     /// Prepares the server to receive a clone, and marks its current data as abandoned.
-    pub(crate) fn prepare_for_clone(&mut self, session: u64, at: Duration) -> Result<(), Refusal> {
+    pub(crate) fn close_to_applications(&mut self, session: u64) -> Result<(), Refusal> {
         if self.clone_session.is_some_and(|other| other != session) {
             return Err((0, "another session replaces the server's data"));
         }
@@ -281,6 +281,11 @@ impl Server {
         self.read_only = true;
         self.block_applications();
         self.super_read_only = false;
+        Ok(())
+    }
+
+    /// Commits the GTID that marks the data as discarded.
+    pub(crate) fn give_up_data(&mut self, at: Duration) {
         let given_up = Transaction {
             origin: GIVEN_UP,
             number: 1,
@@ -289,7 +294,6 @@ impl Server {
         };
         self.apply(given_up, at);
         self.mysqld.roll_back_prepared();
-        Ok(())
     }
 
     /// Copies the donor's data and channels, then restarts. The server keeps its own UUID.

@@ -54,3 +54,28 @@ fn a_dead_primary_is_replaced_in_seconds() {
     assert_ne!(opened[1].1, successor);
     assert!(took(1, 20) < took(0, 5) + Duration::from_millis(1_500), "{opened:?}");
 }
+
+/// A planned failover whose result is recorded only after `spec.source` has stopped the writes breaks no invariant.
+#[test]
+fn a_run_may_end_after_the_group_has_become_a_standby() {
+    use bloodraven_sim::scenario::{ObjectChange, ProcessFault};
+    for milliseconds in (4_000..4_200).step_by(20) {
+        let mut script = Script::for_standby(8);
+        let at = |milliseconds, what| Disturbance {
+            when: StartTime::At(Duration::from_millis(milliseconds)),
+            what,
+        };
+        script.disturbances = vec![
+            at(4_000, DisturbanceKind::Object(ObjectChange::Request("pdx".to_owned()))),
+            at(
+                milliseconds,
+                DisturbanceKind::Process("publisher", ProcessFault::Stopped(Duration::from_secs(2))),
+            ),
+        ];
+        let options = RunOptions {
+            journal: false,
+            mutant: None,
+        };
+        assert_eq!(run_script(&script, options).violations, [], "{milliseconds}");
+    }
+}

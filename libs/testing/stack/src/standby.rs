@@ -33,18 +33,27 @@ impl OutsideServer {
     /// # Errors
     /// If the server does not start.
     pub async fn up(series: Option<Series>) -> Result<Self, StackError> {
+        Self::up_with(|options| options.series = series).await
+    }
+
+    /// The same with other options.
+    ///
+    /// # Errors
+    /// If the server does not start.
+    pub async fn up_with(change: impl FnOnce(&mut LabOptions)) -> Result<Self, StackError> {
         let settings = [
             "gtid_mode=ON",
             "enforce_gtid_consistency=ON",
             "require_secure_transport=OFF",
+            "skip_name_resolve=OFF",
         ];
-        let options = LabOptions {
+        let mut options = LabOptions {
             sites: vec![SiteOptions::new(SOURCE_SITE, SiteRole::PrimaryCandidate)],
             unprepared: true,
-            series,
             mysqld_config: settings.map(str::to_owned).into(),
             ..LabOptions::for_test("source").with_mysql()
         };
+        change(&mut options);
         let server = Self {
             lab: Box::pin(Lab::up(options)).await?,
         };
@@ -57,6 +66,23 @@ impl OutsideServer {
             .execute(&format!("{application}; {}", create_follower(server.lab.credentials())))
             .await?;
         Ok(server)
+    }
+
+    /// The plugin as somebody has it who has no cluster yet.
+    ///
+    /// # Errors
+    /// Outside a checkout.
+    pub fn plugin_command(&self) -> Result<tokio::process::Command, StackError> {
+        let mut command =
+            tokio::process::Command::new(files::binary_dir(&files::checkout()?).join("kubectl-bloodraven"));
+        command.env("KUBECONFIG", self.lab.dir().join("absent"));
+        Ok(command)
+    }
+
+    /// The account with which a standby logs in.
+    #[must_use]
+    pub fn follower(&self) -> Account {
+        follower(self.lab.credentials())
     }
 
     /// Its address.
@@ -393,7 +419,7 @@ fn follower(source: &Credentials) -> Account {
 fn create_follower(source: &Credentials) -> String {
     let Account { user, password } = follower(source);
     format!(
-        "CREATE USER {user} IDENTIFIED BY '{password}'; GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {user}"
+        "CREATE USER {user} IDENTIFIED BY '{password}'; GRANT REPLICATION SLAVE, REPLICATION CLIENT, SELECT, SHOW VIEW, TRIGGER, EVENT, PROCESS ON *.* TO {user}"
     )
 }
 

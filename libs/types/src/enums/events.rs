@@ -144,6 +144,8 @@ vocabulary!(
         CutoverSucceeded,
         /// A cutover was refused, withdrawn or timed out. The group is still a standby.
         CutoverFailed,
+        /// The former source has committed transactions after the cutover. The message has their GTIDs.
+        FormerSourceWritten,
     }
 );
 
@@ -215,6 +217,7 @@ impl EventReason {
             | Self::EncryptionKeyMissing
             | Self::DragonflyUpgradeFailed
             | Self::SourceNotFollowed
+            | Self::FormerSourceWritten
             | Self::CutoverFailed => true,
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{ChannelSettings, ServerSettings};
 use crate::relay_log::RelayLogFiles;
 use crate::requirements::Version;
+use crate::source::provider::TABLE_PATTERNS;
 use crate::sql::quoted;
 
 /// A row, keyed by lowercase column name. `None` is SQL NULL.
@@ -104,10 +105,14 @@ pub fn settings_query() -> String {
     )
 }
 
-/// The statement for [`parse_binlog_filters`], which was renamed in MySQL 8.2.
+/// The statement for [`parse_binlog_filters`].
 pub fn binlog_filters_query(settings: &ServerSettings) -> &'static str {
-    let version = settings.variables.get("version").and_then(|text| Version::read(text));
-    if version.is_some_and(|version| version < Version(8, 2, 0)) {
+    log_status_query(settings.variables.get("version").map_or("", String::as_str))
+}
+
+/// The statement that shows the end of the binary log and its filters, which was renamed in MySQL 8.2.
+pub fn log_status_query(version: &str) -> &'static str {
+    if Version::read(version).is_some_and(|version| version < Version(8, 2, 0)) {
         "SHOW MASTER STATUS"
     } else {
         "SHOW BINARY LOG STATUS"
@@ -129,7 +134,9 @@ pub fn parse_settings(results: &[Table]) -> Result<ServerSettings, ParseSettings
     for row in status {
         for name in FILTER_COLUMNS {
             let rule = text(row, name)?;
-            filters.extend((!rule.is_empty()).then(|| format!("{}=({rule})", name.to_ascii_uppercase())));
+            // A standby's head leaves out the tables of a managed service, which no site has.
+            let is_own = name == "replicate_wild_ignore_table" && rule == TABLE_PATTERNS.join(",");
+            filters.extend((!rule.is_empty() && !is_own).then(|| format!("{}=({rule})", name.to_ascii_uppercase())));
         }
     }
     let variable = |row| Ok((text(row, "variable_name")?.to_owned(), text(row, "value")?.to_owned()));

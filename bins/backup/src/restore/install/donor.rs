@@ -7,6 +7,7 @@ use bloodraven_archive::Plan;
 use bloodraven_bucket::Bucket;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, AdministratorError, GUARD_EVENT, GUARD_SCHEMA, Host};
+use bloodraven_mysql_admin::table::Table;
 use bloodraven_ports::{OutsideDonor, ReplicationSource};
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
@@ -17,10 +18,10 @@ use super::accounts::{self, Accounts};
 use super::attempt::STATEMENT_TIMEOUT;
 use super::clone_size::CloneSize;
 use super::site::{self, Site};
+use crate::engines;
 use crate::restore::rebuild;
 use crate::scratch::{self, ACCOUNT, Scratch, check, disk};
-use crate::sql;
-use crate::table::Table;
+use crate::sql::{self, is_among};
 use crate::task::Task;
 
 /// A clone requires these to be equal, although the files do not depend on them.
@@ -272,9 +273,9 @@ async fn prepare(task: &Task, scratch: &mut Scratch, marker: &GtidSet, needs_gua
     let session = &mut scratch.session;
     let mut converted = Vec::new();
     for (table, engine) in Table::list_uncloned(session).await? {
-        match table.convert_to_innodb(session, &engine, &task.progress).await {
+        match engines::convert_to_innodb(&table, session, &engine, &task.progress).await {
             Ok(()) => converted.push(format!("{table} ({engine})")),
-            Err(error) if engine == "MEMORY" || table.is_among(&task.accepted_damage()?) => {
+            Err(error) if engine == "MEMORY" || is_among(&table, &task.accepted_damage()?) => {
                 task.progress.warn(format!(
                     "{table} ({engine}) is left empty, because it cannot be converted to InnoDB: {error}"
                 ));

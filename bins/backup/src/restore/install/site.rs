@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_mysql::Administrator;
+use bloodraven_types::sql::system_schemas;
 use tokio::time::timeout;
 
 use super::attempt::{STATEMENT_TIMEOUT, options};
@@ -11,7 +12,7 @@ use crate::task::Task;
 pub(super) type Site<'a> = bloodraven_controllers::restore::Site<'a, Task>;
 
 pub(super) async fn connect(site: &Site<'_>) -> Result<Administrator> {
-    Ok(Administrator::connect(&options(site.attempt), &site.address, None).await?)
+    Ok(Administrator::connect(&options(site.attempt), &site.address).await?)
 }
 
 pub(super) async fn connect_as_replica(site: &Site<'_>) -> Result<Administrator> {
@@ -34,9 +35,11 @@ pub(super) async fn read_variables(site: &Site<'_>, names: &[&'static str]) -> R
 }
 
 pub(super) async fn has_tables(site: &Site<'_>) -> Result<bool> {
-    const QUERY: &str = "EXISTS (SELECT 1 FROM information_schema.tables \
-         WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven'))";
-    let read = async { sql::value::<u8>(&mut connect(site).await?, QUERY).await };
+    let query = format!(
+        "EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN {})",
+        system_schemas()
+    );
+    let read = async { sql::value::<u8>(&mut connect(site).await?, &query).await };
     Ok(timeout(STATEMENT_TIMEOUT, read)
         .await
         .context("the server does not respond")??

@@ -2,11 +2,12 @@
 //!
 //! They are part of the script because it may run much later, and because only an administrator can see triggers.
 
+use bloodraven_mysql_admin::table::Table;
+use bloodraven_mysql_admin::table::dependents::ForeignKey;
 use bloodraven_types::sql::quoted;
 
+use super::names::{CHECK, FOREIGN_KEY};
 use super::source::SourceTable;
-use crate::table::Table;
-use crate::table::dependents::ForeignKey;
 
 /// Fails with the text that `query` selects, if any. Outside a stored program, only an invalid setting can do that.
 fn refuse(query: &str) -> String {
@@ -72,6 +73,28 @@ pub(super) fn keys<'a>(replaced: impl IntoIterator<Item = &'a Table> + Copy, kno
         is_in("constraint_schema, table_name, constraint_name", names),
         is_table_in("constraint_schema, table_name", replaced),
         is_table_in("unique_constraint_schema, referenced_table_name", replaced),
+    ))
+}
+
+/// Requires that no table which stays has a constraint with the name of one of the copies' checks, or of the `keys` that they get.
+pub(super) fn constraint_names(tables: &[SourceTable], schema: &str, keys: &[ForeignKey]) -> String {
+    let checks = tables.iter().map(|one| {
+        format!(
+            "SELECT {}, CAST(LOWER(constraint_name) AS BINARY) FROM information_schema.table_constraints WHERE {} AND constraint_type = '{CHECK}'",
+            quoted(&one.table.schema),
+            one.table.in_schema(schema).condition()
+        )
+    });
+    let names = keys
+        .iter()
+        .map(|key| [key.child.schema.clone(), key.name.to_lowercase()]);
+    refuse(&format!(
+        "CONCAT('first rename or drop the constraint ', constraint_name, ' of ', table_name) FROM information_schema.table_constraints \
+         WHERE NOT {} AND IF(constraint_type = '{CHECK}', (table_schema, CAST(LOWER(constraint_name) AS BINARY)) IN ({}), \
+         constraint_type = '{FOREIGN_KEY}' AND {})",
+        is_table_in("table_schema, table_name", tables.iter().map(|one| &one.table)),
+        Vec::from_iter(checks).join(" UNION ALL "),
+        is_in("table_schema, LOWER(constraint_name)", names),
     ))
 }
 

@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bloodraven_mysql::Insert;
+use bloodraven_mysql::{Administrator, Insert};
+use bloodraven_mysql_admin::table::Table;
+use bloodraven_mysql_admin::table::rows::SESSION_SETTINGS;
 use bloodraven_types::sql::{TABLE_RESTORE_PRIVILEGES, quoted};
+use bloodraven_types::text::listed;
 use tokio::time::{Instant, timeout};
 
-use super::Refusal;
+use super::names::Names;
 use super::source::{PARTIAL_TABLE, RECORD_TABLE, Source, SourceTable};
 use super::swap::Swap;
 use super::throttle::Throttle;
+use super::{Refusal, lenient};
 use crate::sites::Server;
 use crate::sql;
-use crate::table::Table;
-use crate::table::rows::SESSION_SETTINGS;
 use crate::task::Task;
 
 const BATCH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,9 +44,7 @@ impl<'a> Target<'a> {
             name: name.to_owned(),
         });
         let session = &mut server.session;
-        session
-            .query(&format!("{SESSION_SETTINGS}, wait_timeout = {IDLE_SECONDS}"))
-            .await?;
+        set_up(session).await?;
         let account: String = sql::value(session, "CURRENT_USER()").await?;
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         let account = format!("{}@{}", quoted(user), quoted(host));
@@ -129,7 +129,7 @@ impl<'a> Target<'a> {
     }
 
     async fn load_table(&mut self, source: &Source, one: &SourceTable, part: &str, later_bytes: u64) -> Result<()> {
-        let (mut loaded, total) = (self.begin_part(one, part).await?, one.checksum.rows);
+        let (mut loaded, total) = (self.begin_part(source, one, part).await?, one.checksum.rows);
         let reader = source.scratch.connect().await;
         let mut reader = reader.map_err(|_| {
             Refusal(format!(
@@ -144,10 +144,7 @@ impl<'a> Target<'a> {
             .columns
             .export(&mut reader, &one.table, &self.partial, loaded)
             .await?;
-        if one.columns.has_generated() {
-            // An expression such as DATE(timestamp) depends on the zone in which the applications have written the rows.
-            self.server.session.query("SET time_zone = DEFAULT").await?;
-        }
+        self.server.session.query(one.columns.time_zone_statement()).await?;
         while let Some(insert) = inserts.read().await? {
             let remaining_bytes = later_bytes + one.bytes / total.max(1) * total.saturating_sub(loaded);
             self.throttle.pause(&mut self.server, remaining_bytes).await?;
@@ -161,27 +158,8 @@ impl<'a> Target<'a> {
                 .progress
                 .report(format!("{}: {loaded} of {total} rows", one.table));
         }
-        self.server.session.query(SESSION_SETTINGS).await?;
-        let copy = one.columns.checksum(&mut self.server.session, &self.partial).await?;
-        ensure!(
-            (copy.rows, &copy.values) == (total, &one.checksum.values),
-            Refusal(
-                "the loaded rows differ from the restored ones; get the table with `bloodraven-backup extract`"
-                    .to_owned()
-            )
-        );
-        if copy.json_values != one.checksum.json_values {
-            self.task.progress.warn(format!(
-                "MySQL has rounded or reformatted numbers in the JSON values of {}, as it does for a dump",
-                one.table
-            ));
-        }
-        if copy.generated_values != one.checksum.generated_values {
-            self.task.progress.warn(format!(
-                "a stored generated column of {} has other values than before, because MySQL has computed it again with the server's time zone and settings",
-                one.table
-            ));
-        }
+        drop(inserts);
+        self.compare(one, &mut reader).await?;
         let complete = one.table.in_schema(&self.partial.schema);
         self.execute_ddl(&format!(
             "RENAME TABLE {} TO {}",
@@ -191,8 +169,33 @@ impl<'a> Target<'a> {
         .await
     }
 
+    /// Fails if the loaded rows differ, except in values that MySQL computes or parses again.
+    async fn compare(&mut self, one: &SourceTable, reader: &mut Administrator) -> Result<()> {
+        let session = &mut self.server.session;
+        session.query(SESSION_SETTINGS).await?;
+        let copy = one.columns.checksum(session, &self.partial).await?;
+        if copy == one.checksum {
+            return Ok(());
+        }
+        let columns = (one.columns).find_differences((reader, &one.table), (session, &self.partial));
+        let columns = columns.await?;
+        let names = listed(columns.iter().map(|column| &column.name));
+        ensure!(
+            copy.rows == one.checksum.rows && columns.iter().all(|column| column.is_recomputed()),
+            Refusal(format!(
+                "the loaded rows differ from the restored ones in {names}; get the table with `bloodraven-backup extract`"
+            ))
+        );
+        self.task.progress.warn(format!(
+            "the copy of {} has other values in {names}, because MySQL has computed a generated column with the server's time zone \
+             and settings, or has parsed JSON again",
+            one.table
+        ));
+        Ok(())
+    }
+
     /// Returns how many rows the primary has. The lock waits for a commit whose result is unknown.
-    async fn begin_part(&mut self, one: &SourceTable, part: &str) -> Result<u64> {
+    async fn begin_part(&mut self, source: &Source, one: &SourceTable, part: &str) -> Result<u64> {
         let (record, partial) = (self.record.quoted(), self.partial.quoted());
         let state = sql::row(
             &mut self.server.session,
@@ -202,30 +205,33 @@ impl<'a> Target<'a> {
         if state.get::<String>("part")? == part {
             return state.get("loaded");
         }
-        if !one.definition.contains("\n  PRIMARY KEY (") {
-            self.allow_missing_key().await?;
+        let constraints = Names::read(&mut self.server.session, source, &self.record.schema).await?;
+        let definition = constraints.rename_checks(one, &self.task.progress);
+        let create = format!(
+            "UPDATE {record} SET part = ''; DROP TABLE IF EXISTS {partial}; CREATE TABLE {partial} {definition}; \
+             UPDATE {record} SET part = '{part}', loaded = 0"
+        );
+        let key_settings = if definition.contains("\n  PRIMARY KEY (") {
+            &[]
+        } else {
+            lenient::PRIMARY_KEY
+        };
+        self.disable(key_settings).await?;
+        let mut created = self.execute_ddl(&create).await;
+        if (created.as_ref().err().and_then(sql::error_code)).is_some_and(lenient::is_caused_by_strict_mode) {
+            self.disable(&[key_settings, lenient::STRICT_MODE].concat()).await?;
+            created = self.execute_ddl(&create).await;
         }
-        self.execute_ddl(&format!(
-            "UPDATE {record} SET part = ''; DROP TABLE IF EXISTS {partial}; CREATE TABLE {partial} {}; \
-             UPDATE {record} SET part = '{part}', loaded = 0",
-            one.definition
-        ))
-        .await
-        .context(
+        created.context(
             "the primary has not created the table; if it rejects the definition, use `bloodraven-backup extract`",
         )?;
         Ok(0)
     }
 
-    /// The table may be older than a setting that would refuse it, or add a column to it.
-    async fn allow_missing_key(&mut self) -> Result<()> {
-        let session = &mut self.server.session;
-        let enabled = "SHOW VARIABLES WHERE variable_name IN ('sql_require_primary_key', 'sql_generate_invisible_primary_key') AND value = 'ON'";
-        for setting in sql::rows(session, enabled).await? {
-            let name: String = setting.get("variable_name")?;
-            session.query(&format!("SET {name} = OFF")).await.with_context(|| {
-                format!("it has no primary key; disable {name} during the restore, or grant SESSION_VARIABLES_ADMIN to the replication account")
-            })?;
+    async fn disable(&mut self, settings: &[&str]) -> Result<()> {
+        if let Some(server) = lenient::reconnect(&self.task.clients, &mut self.server, settings).await? {
+            self.server = server;
+            set_up(&mut self.server.session).await?;
         }
         Ok(())
     }
@@ -258,4 +264,9 @@ impl<'a> Target<'a> {
         session.execute(&insert.statement).await?;
         Ok(session.execute(b"COMMIT").await?)
     }
+}
+
+async fn set_up(session: &mut Administrator) -> Result<()> {
+    let settings = format!("{SESSION_SETTINGS}, wait_timeout = {IDLE_SECONDS}");
+    Ok(session.query(&settings).await.map(drop)?)
 }

@@ -4,7 +4,9 @@
 //! transactions as the rows, so it is right on whichever server is the primary next.
 
 mod guards;
+mod lenient;
 mod load;
+mod names;
 mod source;
 mod swap;
 mod throttle;

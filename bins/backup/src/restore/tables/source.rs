@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::TableSelector;
 use bloodraven_mysql::Administrator;
+use bloodraven_mysql_admin::table::Table;
+use bloodraven_mysql_admin::table::dependents::{ForeignKey, Trigger};
+use bloodraven_mysql_admin::table::rows::{Checksum, Columns, SESSION_SETTINGS};
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
 
+use crate::engines;
 use crate::progress::Progress;
 use crate::scratch::Scratch;
-use crate::sql;
-use crate::table::Table;
-use crate::table::dependents::{ForeignKey, Trigger};
-use crate::table::rows::{Checksum, Columns, SESSION_SETTINGS};
+use crate::sql::{self, is_among};
 
 /// Has the progress and, in the end, the script that swaps the tables in.
 pub(super) const RECORD_TABLE: &str = "_bloodraven_restore";
@@ -41,9 +42,12 @@ pub(super) struct SourceTable {
 
 impl Source {
     pub(super) async fn prepare(mut scratch: Scratch, wanted: &[TableSelector], progress: &Progress) -> Result<Self> {
+        let discarded = std::mem::take(&mut scratch.discarded);
         progress.begin("Preparing", "reading the definitions");
         let session = &mut scratch.session;
-        let selected = select(Table::list(session).await?, wanted)?;
+        let mut available = Table::list(session).await?;
+        available.retain(|(table, _)| !discarded.contains(table));
+        let selected = select(available, wanted)?;
         // They are not part of the state, and hold locks.
         for prepared in sql::rows(session, "XA RECOVER CONVERT XID").await? {
             let (data, format): (String, i64) = (prepared.get("data")?, prepared.get("formatid")?);
@@ -69,8 +73,9 @@ impl Source {
             }
         }
         let mut foreign_keys = ForeignKey::list(session).await?;
-        foreign_keys.retain(|key| key.child.is_among(wanted) || key.parent.is_among(wanted));
-        for key in foreign_keys.iter().filter(|key| key.child.is_among(wanted)) {
+        let is_selected = |table: &Table| is_among(table, wanted) && !discarded.contains(table);
+        foreign_keys.retain(|key| is_selected(&key.child) || is_selected(&key.parent));
+        for key in foreign_keys.iter().filter(|key| is_selected(&key.child)) {
             session.query(&key.drop_from(&key.child)).await?;
         }
         let mut tables = Vec::new();
@@ -78,12 +83,13 @@ impl Source {
             progress.report(format!("reading {table}"));
             if engine != "InnoDB" {
                 // Only a transaction keeps the rows and the progress together.
-                let converted = table.convert_to_innodb(session, &engine, progress).await;
+                let converted = engines::convert_to_innodb(&table, session, &engine, progress).await;
                 converted.with_context(|| {
                     format!("cannot convert {table} to InnoDB; get it with `bloodraven-backup extract`")
                 })?;
                 progress.warn(format!("{table} ({engine}) was converted to InnoDB"));
             }
+            warn_about_stopwords(session, &table, progress).await?;
             tables.push(SourceTable::read(session, table).await?);
         }
         Ok(Self {
@@ -147,7 +153,7 @@ fn select(mut tables: Vec<(Table, String)>, wanted: &[TableSelector]) -> Result<
             );
         }
     }
-    tables.retain(|(table, _)| table.is_among(wanted));
+    tables.retain(|(table, _)| is_among(table, wanted));
     let mut names = BTreeSet::from([RECORD_TABLE, PARTIAL_TABLE]);
     for (table, _) in &tables {
         ensure!(
@@ -157,6 +163,32 @@ fn select(mut tables: Vec<(Table, String)>, wanted: &[TableSelector]) -> Result<
         );
     }
     Ok(tables)
+}
+
+/// A full-text index keeps the stopwords of the session that has built it, but the copy gets those of the server.
+async fn warn_about_stopwords(session: &mut Administrator, table: &Table, progress: &Progress) -> Result<()> {
+    let has_index = format!(
+        "EXISTS (SELECT 1 FROM information_schema.statistics WHERE {} AND index_type = 'FULLTEXT')",
+        table.condition()
+    );
+    if sql::value::<u8>(session, &has_index).await? == 0 {
+        return Ok(());
+    }
+    let choose = format!(
+        "SELECT 1 FROM {} LIMIT 1; SET GLOBAL innodb_ft_aux_table = {}",
+        table.quoted(),
+        quoted(&format!("{}/{}", table.schema, table.name))
+    );
+    let is_usual = "SELECT MIN(IF(`key` = 'use_stopword', value = @@GLOBAL.innodb_ft_enable_stopword, \
+         CAST(value AS BINARY) = CAST(IFNULL(@@GLOBAL.innodb_ft_server_stopword_table, '') AS BINARY))) IS NOT FALSE \
+         FROM information_schema.innodb_ft_config WHERE `key` IN ('use_stopword', 'stopword_table_name')";
+    if sql::refusal(session, &choose).await?.is_some() || sql::value::<u8>(session, is_usual).await? == 0 {
+        progress.warn(format!(
+            "the full-text index of {table} may have had other stopwords than the server's, and then the copy finds other rows; \
+             drop and add it in a session with the same innodb_ft_enable_stopword and innodb_ft_user_stopword_table"
+        ));
+    }
+    Ok(())
 }
 
 async fn warn_about_other_objects(session: &mut Administrator, schema: &str, progress: &Progress) -> Result<()> {

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use bloodraven_mysql::Administrator;
+use bloodraven_mysql_admin::table::Table;
+use bloodraven_mysql_admin::table::dependents::ForeignKey;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
 
 use super::guards;
-use super::source::Source;
+use super::names::{FOREIGN_KEY, Names, describe_renaming};
+use super::source::{PARTIAL_TABLE, Source, SourceTable};
 use crate::sql::{self, identifier};
-use crate::table::Table;
-use crate::table::dependents::ForeignKey;
 
 /// The instructions are stored in the status, which every failover writes.
 const MAX_INLINE_BYTES: usize = 2000;
@@ -19,6 +20,8 @@ const MAX_INLINE_BYTES: usize = 2000;
 #[derive(Default)]
 pub(super) struct Swap {
     guards: Vec<String>,
+    /// They try what comes after the rename on the copies, and undo it.
+    rehearsal: Vec<String>,
     statements: Vec<String>,
     /// The schema that gets the group's tables, if it still has any of them.
     replaced_schema: Option<String>,
@@ -26,6 +29,8 @@ pub(super) struct Swap {
     foreign_keys: Vec<String>,
     /// The keys that the group has added to the tables since, or has dropped from other tables.
     omitted_keys: Vec<String>,
+    /// What became of the keys whose names are taken.
+    renamings: Vec<String>,
 }
 
 impl Swap {
@@ -71,38 +76,51 @@ impl Swap {
             if live.contains(&one.table) {
                 // A table with triggers cannot move to another schema.
                 swap.statements
-                    .extend(one.triggers.iter().map(|trigger| trigger.drop.clone()));
+                    .extend(one.triggers.iter().map(|trigger| trigger.drop_from(&one.table.schema)));
                 renames.push(format!("{name} TO {}", one.table.in_schema(&replaced).quoted()));
             }
             renames.push(format!("{} TO {name}", one.table.in_schema(schema).quoted()));
         }
         swap.statements.push(format!("RENAME TABLE {}", renames.join(", ")));
-        for trigger in source.tables.iter().flat_map(|one| &one.triggers) {
-            swap.statements.extend(trigger.create.clone());
-            swap.triggers.push(trigger.name.clone());
+        for SourceTable { table, triggers, .. } in &source.tables {
+            for trigger in triggers {
+                let drop = [trigger.drop_from(schema)];
+                (swap.rehearsal).extend(drop.iter().chain(&trigger.create_in(schema)).chain(&drop).cloned());
+                swap.statements.extend(trigger.create_in(&table.schema));
+                swap.triggers.push(trigger.name.clone());
+            }
         }
-        swap.plan_keys(
-            &source.foreign_keys,
-            &ForeignKey::list(primary).await?,
-            &restored,
-            &live,
-            schema,
+        let (present, names) = (
+            ForeignKey::list(primary).await?,
+            Names::read(primary, source, schema).await?,
         );
+        let added = swap.plan_drops(&source.foreign_keys, &present, &restored, &live);
+        let mut own = Vec::new();
+        for mut key in added {
+            swap.plan_trial(&key, &restored, schema);
+            swap.foreign_keys.push(describe(&key));
+            if restored.contains(&key.child) {
+                let free = names.choose(FOREIGN_KEY, &key.child, &key.name);
+                (swap.renamings).extend((free != key.name).then(|| describe_renaming(&key.child, &key.name, &free)));
+                key.name = free;
+                own.push(key.clone());
+            }
+            swap.statements.push(key.create());
+        }
+        swap.guards.push(guards::constraint_names(&source.tables, schema, &own));
         Ok(swap)
     }
 
-    /// A foreign key follows its renamed tables, on both of its ends.
-    fn plan_keys(
+    /// A foreign key follows its renamed tables, on both of its ends. Returns the keys to add afterwards.
+    fn plan_drops(
         &mut self,
         earlier: &[ForeignKey],
         present: &[ForeignKey],
         restored: &BTreeSet<&Table>,
         live: &BTreeSet<Table>,
-        schema: &str,
-    ) {
-        let name = |key: &ForeignKey| format!("{} of {}", key.name, key.child);
+    ) -> Vec<ForeignKey> {
         let mut added = Vec::from_iter(earlier.iter().filter(|key| restored.contains(&key.child)));
-        let mut omitted = BTreeSet::from_iter(earlier.iter().map(name));
+        let mut omitted = BTreeSet::from_iter(earlier.iter().map(describe));
         let moving = present
             .iter()
             .filter(|key| live.contains(&key.child) || live.contains(&key.parent));
@@ -110,43 +128,66 @@ impl Swap {
         for key in present {
             if let Some(replaced) = self.replaced_schema.as_ref().filter(|_| live.contains(&key.child)) {
                 self.statements.push(key.drop_from(&key.child.in_schema(replaced)));
-                omitted.insert(name(key));
+                omitted.insert(describe(key));
             } else if live.contains(&key.parent) {
                 self.statements.push(key.drop_from(&key.child));
                 added.push(key);
             } else {
-                omitted.remove(&name(key));
+                omitted.remove(&describe(key));
             }
         }
-        for key in added {
-            match [&key.child, &key.parent].map(|table| restored.contains(table)) {
-                [true, true] => {}
-                [true, false] => self
-                    .guards
-                    .push(guards::key_fits(key, &key.child.in_schema(schema), &key.parent)),
-                [false, _] => self
-                    .guards
-                    .push(guards::key_fits(key, &key.child, &key.parent.in_schema(schema))),
-            }
-            self.statements.push(key.create.clone());
-            omitted.remove(self.foreign_keys.push_mut(name(key)));
+        for key in &added {
+            omitted.remove(&describe(key));
         }
         self.omitted_keys = omitted.into_iter().collect();
+        added.into_iter().cloned().collect()
+    }
+
+    /// Tries a key on an empty table like its child.
+    fn plan_trial(&mut self, key: &ForeignKey, restored: &BTreeSet<&Table>, schema: &str) {
+        let place = |table: &Table| {
+            if restored.contains(table) {
+                table.in_schema(schema)
+            } else {
+                table.clone()
+            }
+        };
+        let (child, parent) = (place(&key.child), place(&key.parent));
+        if !restored.contains(&key.child) || !restored.contains(&key.parent) {
+            self.guards.push(guards::key_fits(key, &child, &parent));
+        }
+        let mut trial = key.clone();
+        (trial.name, trial.parent) = (PARTIAL_TABLE.to_owned(), parent);
+        trial.child = Table {
+            schema: schema.to_owned(),
+            name: PARTIAL_TABLE.to_owned(),
+        };
+        let (name, drop) = (
+            trial.child.quoted(),
+            format!("DROP TABLE IF EXISTS {}", trial.child.quoted()),
+        );
+        let create = format!("CREATE TABLE {name} LIKE {}", child.quoted());
+        self.rehearsal.extend([drop.clone(), create, trial.create(), drop]);
     }
 
     /// For the `mysql` client. Without the checks, adding a key does not copy its table.
     pub(super) fn script(&self) -> String {
-        let terminated = self.guards.iter().chain(&self.statements).map(|statement| {
-            if statement.starts_with("CREATE DEFINER") {
-                // The body can have semicolons, and end with a comment.
-                let statement = statement.trim_end_matches(';');
-                format!("DELIMITER ;;\n{statement}\n;;\nDELIMITER ;\nSET sql_mode = '';\n")
-            } else {
-                format!("{statement};\n")
-            }
-        });
+        let terminated = self
+            .guards
+            .iter()
+            .chain(&self.rehearsal)
+            .chain(&self.statements)
+            .map(|statement| {
+                if statement.starts_with("CREATE DEFINER") {
+                    // The body can have semicolons, and end with a comment.
+                    let statement = statement.trim_end_matches(';');
+                    format!("DELIMITER ;;\n{statement}\n;;\nDELIMITER ;\nSET sql_mode = '';\n")
+                } else {
+                    format!("{statement};\n")
+                }
+            });
         format!(
-            "SET NAMES utf8mb4, sql_mode = '', foreign_key_checks = OFF, sql_require_primary_key = OFF, \
+            "SET NAMES utf8mb4, sql_mode = '', foreign_key_checks = OFF, sql_require_primary_key = OFF, innodb_strict_mode = OFF, lock_wait_timeout = 31536000, \
              information_schema_stats_expiry = 0 /*!80400 , restrict_fk_on_non_standard_key = OFF */;\n{}",
             String::from_iter(terminated)
         )
@@ -180,6 +221,11 @@ impl Swap {
                 listed(&self.foreign_keys)
             ));
         }
+        lines.extend(
+            self.renamings
+                .iter()
+                .map(|renaming| format!("After a swap, {renaming}.")),
+        );
         if !self.omitted_keys.is_empty() {
             lines.push(format!(
                 "These foreign keys were added or dropped later, and are missing after a swap: {}",
@@ -194,6 +240,10 @@ impl Swap {
         lines.push(format!("Drop the schema {} when you no longer need it.", record.schema));
         lines
     }
+}
+
+fn describe(key: &ForeignKey) -> String {
+    format!("{} of {}", key.name, key.child)
 }
 
 /// Other tables and systems may still refer to the IDs that the replaced table has assigned since.

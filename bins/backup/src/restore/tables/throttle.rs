@@ -136,7 +136,7 @@ impl<'a> Throttle<'a> {
     async fn read_site(&mut self, address: &ServerAddress, required: &GtidSet) -> Result<SiteProgress> {
         let mut session = match self.sessions.remove(&address.site) {
             Some(session) => session,
-            None => Administrator::connect(&self.task.clients.mysql, address, None).await?,
+            None => Administrator::connect(&self.task.clients.mysql, address).await?,
         };
         let progress = SiteProgress {
             is_current: sql::value::<u8>(&mut session, &format!("WAIT_FOR_EXECUTED_GTID_SET('{required}', 2)")).await?

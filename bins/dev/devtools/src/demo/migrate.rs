@@ -76,9 +76,9 @@ pub(super) async fn run_demo(workspace: &Workspace) -> Result<Stack> {
     stack
         .wait_for_writes(&ledger, WRITES_BETWEEN_STEPS, STEP_TIMEOUT)
         .await?;
-    println!("source> SET GLOBAL read_only = ON;");
+    println!("source> SET GLOBAL super_read_only = ON;");
     let from = ledger.running.now();
-    source.execute("SET GLOBAL read_only = ON").await?;
+    source.execute("SET GLOBAL super_read_only = ON").await?;
     stack.wait_for_source(SourceState::CutOver).await?;
     stack
         .wait_for_writes(&ledger, WRITES_BETWEEN_STEPS, STEP_TIMEOUT)

@@ -47,6 +47,7 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
     ("bloodraven_standby", &["namespace", "group"]),
     ("bloodraven_source_followed", &["namespace", "group"]),
     ("bloodraven_source_lag_seconds", &["namespace", "group"]),
+    ("bloodraven_former_source_transactions", &["namespace", "group"]),
     ("bloodraven_source_info", &["namespace", "group", "address"]),
     ("bloodraven_without_writable_site_seconds", &["namespace", "group"]),
     ("bloodraven_writable_sites", &["namespace", "group"]),

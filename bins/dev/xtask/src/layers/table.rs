@@ -69,12 +69,13 @@ const EVERY_LIBRARY: &[Layer] = &[
 const BASE_LAYERS: &[Layer] = &[Layer::Types, Layer::Gtid];
 
 /// Exceptions to the layer rules: an adapter may use the format that it transports, the lab its installer,
-/// `prepare` the rules for a server's settings, and the archive those for the claim.
+/// the table copies an administrator's session, `prepare` the rules for a server's settings, and the archive those for the claim.
 pub(crate) const EXTRA_DEPENDENCIES: &[(&str, &str)] = &[
     ("bloodraven-bucket", "bloodraven-archive"),
     ("bloodraven-bus", "bloodraven-messages"),
     ("bloodraven-kubernetes", "bloodraven-crd"),
     ("bloodraven-mysql", "bloodraven-mysql-protocol"),
+    ("bloodraven-mysql-admin", "bloodraven-mysql"),
     ("bloodraven-mysql-proxy", "bloodraven-mysql-protocol"),
     ("bloodraven-prerequisites", "bloodraven-failover"),
     ("bloodraven-archive", "bloodraven-failover"),
@@ -93,6 +94,7 @@ pub(crate) const CRATES: &[(&str, Layer)] = &[
     ("bloodraven-crd", Layer::Crd),
     ("bloodraven-ports", Layer::Ports),
     ("bloodraven-mysql", Layer::Adapter),
+    ("bloodraven-mysql-admin", Layer::Adapter),
     ("bloodraven-mysql-proxy", Layer::Adapter),
     ("bloodraven-cache", Layer::Adapter),
     ("bloodraven-bucket", Layer::Adapter),

@@ -18,7 +18,7 @@ const STACK: &str = "libs/testing/stack/tests/e2e";
 const BUDGET: u64 = 15 * 60;
 
 /// Modules of [`STACK`], and the directories and modules of the product that they cover.
-const COVERAGE: [(&[&str], &[&str]); 14] = [
+const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["planned", "dry_run", "outcomes", "api_faults", "kill"],
         &[
@@ -112,6 +112,10 @@ const COVERAGE: [(&[&str], &[&str]); 14] = [
             "libs/controllers/src/topology_manager/repair/standby",
             "bins/kubectl-bloodraven/src/standby",
         ],
+    ),
+    (
+        &["standby/generated", "backup/tables", "verify"],
+        &["libs/mysql-admin/src"],
     ),
     (
         &["proxy"],

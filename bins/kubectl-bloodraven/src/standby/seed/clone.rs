@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use bloodraven_failover::standby;
 use bloodraven_mysql::{Administrator, AdministratorError};
+use bloodraven_mysql_admin::query;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::TlsMode;
@@ -13,8 +14,7 @@ use tokio::time::sleep;
 
 use super::{POLL_INTERVAL, Seeding, Site};
 use crate::promote::print_progress;
-use crate::standby::checks::Source;
-use crate::standby::sql;
+use crate::standby::source::Source;
 
 /// How long the head may take to restart after a clone.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -28,23 +28,23 @@ pub(super) async fn check(source: &mut Administrator, head: &mut Administrator) 
     const PLUGINS: &str = "SELECT plugin_name FROM information_schema.plugins WHERE plugin_status = 'ACTIVE'";
     let advice = "use --method dump";
     let (theirs, ours) = (
-        sql::row(source, "SELECT VERSION()").await?,
-        sql::row(head, "SELECT VERSION()").await?,
+        query::row(source, "SELECT VERSION()").await?,
+        query::row(head, "SELECT VERSION()").await?,
     );
     let (theirs, ours) = (theirs.only(), ours.only());
     ensure!(
         standby::series(theirs) == standby::series(ours),
         "MySQL {ours} cannot clone {theirs}; {advice}"
     );
-    let may_clone = sql::global_privileges(source)
-        .await?
-        .iter()
-        .any(|name| name == "BACKUP_ADMIN");
+    let may_clone = query::grants(source).await?.has_global("BACKUP_ADMIN");
     ensure!(
         may_clone,
         "the source's account lacks BACKUP_ADMIN; grant it, or {advice}"
     );
-    let (needed, loaded) = (sql::values(source, PLUGINS).await?, sql::values(head, PLUGINS).await?);
+    let (needed, loaded) = (
+        query::values(source, PLUGINS).await?,
+        query::values(head, PLUGINS).await?,
+    );
     ensure!(
         needed.iter().any(|name| name == "clone"),
         "the source lacks the clone plugin; install it, or {advice}"
@@ -86,12 +86,12 @@ impl Seeding<'_> {
             sleep(POLL_INTERVAL).await;
             let seen = async {
                 let mut site = self.connect(self.head).await?;
-                anyhow::Ok((sql::row(&mut site.session, &state).await?, site))
+                anyhow::Ok((query::row(&mut site.session, &state).await?, site))
             };
             match seen.await {
-                Ok((seen, site)) if seen.get("is_over") == "1" => {
+                Ok((seen, site)) if seen.text("is_over") == "1" => {
                     ensure!(
-                        seen.get("is_empty") == "0" && seen.get("state") == "Completed",
+                        seen.text("is_empty") == "0" && seen.text("state") == "Completed",
                         "the clone has not completed; see the head's error log"
                     );
                     return Ok(site);

@@ -1,7 +1,7 @@
 //! `seed`: gives the head of a standby its source's data, and has the other sites recloned from it.
 //!
 //! ```text
-//! check ─► claim ─► close and mark the head ─► dump or clone ─► fence ─► mark the other sites ─► release ─► reclones
+//! check ─► claim ─► close the head ─► try the definitions ═► mark it ─► dump or clone ─► mark the other sites ─► fence ─► release ─► reclones
 //! ```
 //!
 //! The claim does not expire, and a marked server counts as having no data. So an interrupted seed leaves no partial copy in
@@ -9,6 +9,7 @@
 
 mod clone;
 mod replicas;
+mod site;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,34 +21,30 @@ use bloodraven_failover::repair::reclone::{active_reclone, has_discarded_data};
 use bloodraven_failover::standby::{self, SEED_CLAIM_HOLDER};
 use bloodraven_failover::view::recorded;
 use bloodraven_gtid::GtidSet;
-use bloodraven_mysql::Administrator;
+use bloodraven_mysql_admin::query;
 use bloodraven_prerequisites::{Severity, guard_statements};
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::source::SourceState;
 use bloodraven_types::{Group, SiteName, SiteSpec, plugin};
 
+use self::site::{Closed, Site};
 use super::accounts::Accounts;
-use super::checks::{self, SiteVariables, Source};
 use super::cutover::RESPONSE_TIMEOUT;
+use super::differences::{self, Accepted};
 use super::dump::Dump;
-use super::sql::{self, SYSTEM_SCHEMAS};
-use super::{Accepted, wait_for};
+use super::source::obstacles::{Obstacle, Survey};
+use super::source::{ServerFacts, Source, values};
+use super::wait_for;
 use crate::api::Server;
 use crate::args::Kind;
 use crate::args::standby::{Method, Seed};
 use crate::claim;
 use crate::exit::{self, report_error};
 use crate::promote::print_progress;
-use crate::servers::connections::target;
 use crate::servers::passwords::{self, Credentials};
-use crate::servers::route::{Forwarding, Route, check_addresses, open_route};
+use crate::servers::route::check_addresses;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Undoes [`close`].
-const FENCE: &str = "SET GLOBAL super_read_only = ON, GLOBAL offline_mode = OFF, GLOBAL event_scheduler = ON";
-/// In this form, the controllers do not report the session for unlogged writes.
-const DISABLE_BINLOG: &str = "SET SESSION sql_log_bin = 0, SESSION lock_wait_timeout = 10";
 
 struct Seeding<'a> {
     server: &'a Server,
@@ -56,14 +53,6 @@ struct Seeding<'a> {
     head: &'a SiteSpec,
     login: &'a Credentials,
     start: Instant,
-}
-
-/// A session with a site.
-struct Site {
-    session: Administrator,
-    has_data: bool,
-    /// Keeps a forwarded port open.
-    _route: Route,
 }
 
 /// Runs the command.
@@ -144,12 +133,13 @@ pub(crate) async fn run(server: &Server, options: &Seed) -> anyhow::Result<u8> {
     Ok(exit::SUCCESS)
 }
 
-/// Everything that can be done before the head is changed.
+/// Everything that can be done before the head's data is changed.
 struct Prepared {
     source: Source,
     /// `None` for a clone.
     dump: Option<Dump>,
     head: Site,
+    closed: Closed,
     others: BTreeMap<SiteName, Site>,
 }
 
@@ -157,29 +147,6 @@ impl Seeding<'_> {
     fn other_sites(&self) -> impl Iterator<Item = &SiteSpec> {
         let sites = self.group.spec.sites.iter();
         sites.filter(|site| site.name != self.head.name && !fitness::is_paused(self.group, &site.name))
-    }
-
-    async fn connect(&self, site: &SiteSpec) -> anyhow::Result<Site> {
-        let access = &self.options.access;
-        let route = open_route(self.server, self.group, access, site, Forwarding::IfUnreachable).await?;
-        let session = target(site, &route, self.login).connect().await;
-        let mut session = session.with_context(|| format!("cannot log in to \"{}\"", site.name))?;
-        let state = format!(
-            "SELECT @@server_uuid AS uuid, @@GLOBAL.gtid_executed <> '' OR EXISTS (SELECT 1 FROM information_schema.tables \
-             WHERE table_schema NOT IN {SYSTEM_SCHEMAS}) AS has_data"
-        );
-        let state = sql::row(&mut session, &state).await?;
-        let expected = fitness::status_of(self.group, &site.name).and_then(|status| status.server_uuid);
-        ensure!(
-            expected.is_some_and(|uuid| uuid.to_string() == state.get("uuid")),
-            "the server at the address of \"{}\" is not the one in the group's status",
-            site.name
-        );
-        Ok(Site {
-            session,
-            has_data: state.get("has_data") == "1",
-            _route: route,
-        })
     }
 
     async fn prepare(&self) -> anyhow::Result<Prepared> {
@@ -208,47 +175,91 @@ impl Seeding<'_> {
             options.discard || !has_data,
             "the group has data; to replace it, pass --discard"
         );
-        let mut variables = Vec::new();
-        for site in others.values_mut().chain([&mut head]) {
-            variables.extend(SiteVariables::read(&mut site.session).await?);
+        let mut sites = Vec::new();
+        for site in [&mut head].into_iter().chain(others.values_mut()) {
+            sites.push(ServerFacts::read(&mut site.session).await?);
         }
         let source = Source::new(self.server, group, options.source_address.as_deref()).await?;
         let mut session = source.connect().await?;
-        for finding in checks::check(&mut session, &variables).await? {
-            let text = format!("{}; {}", finding.detail, finding.fix.unwrap_or_default());
-            ensure!(finding.severity != Severity::Error, "{text}");
-            if options.method == Method::Dump || !text.contains("a dump") {
-                eprintln!("warning: {text}");
-            }
-        }
+        let survey = Survey::read(&mut session).await?;
+        self.require_no_obstacle(survey.find_obstacles(&sites))?;
         let dump = match options.method {
             Method::Dump => {
-                let can_read = sql::global_privileges(&mut session)
-                    .await?
-                    .iter()
-                    .any(|name| name == "SELECT");
-                ensure!(can_read, "a dump needs SELECT on all schemas of the source");
-                for (user, problem) in checks::find_unusable_accounts(&mut session, &variables).await? {
-                    self.accepted().require(&user, problem)?;
-                }
-                Some(Box::pin(Dump::begin(&source, self.accepted())).await?)
+                let accounts = survey.accounts.unwrap_or_default();
+                Some(Box::pin(Dump::begin(&source, &accounts, &mut head.session, self.accepted())).await?)
             }
             Method::Clone => clone::check(&mut session, &mut head.session).await.map(|()| None)?,
         };
         let claimed = claim::acquire(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
         let (claimed, _) = claimed?;
-        if !standby::is_head(&claimed, &self.head.name) || claimed.spec.source != group.spec.source {
-            if !is_repeated {
-                claim::release_if_held(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
-            }
-            bail!("the group has changed meanwhile");
+        let closed = async {
+            let is_same = standby::is_head(&claimed, &self.head.name) && claimed.spec.source == group.spec.source;
+            ensure!(is_same, "the group has changed meanwhile");
+            self.close_and_try(&mut head, dump.as_ref()).await
+        };
+        let closed = Box::pin(closed).await;
+        if closed.is_err() && !is_repeated {
+            claim::release_if_held(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
         }
         Ok(Prepared {
             source,
             dump,
             head,
+            closed: closed?,
             others,
         })
+    }
+
+    /// Fails with every error that is not accepted, and with the values that remove them.
+    fn require_no_obstacle(&self, mut obstacles: Vec<Obstacle>) -> anyhow::Result<()> {
+        obstacles.retain(|obstacle| self.options.method == Method::Dump || !obstacle.is_for_dump);
+        let accepted = self.accepted();
+        let is_refused = |obstacle: &&Obstacle| {
+            obstacle.finding.severity == Severity::Error
+                && !obstacle.name.as_ref().is_some_and(|name| accepted.has(name))
+        };
+        let describe = |Obstacle { finding, .. }: &Obstacle| {
+            format!("{}; {}", finding.detail, finding.fix.as_deref().unwrap_or_default())
+        };
+        let (refused, others): (Vec<_>, Vec<_>) = obstacles.iter().partition(is_refused);
+        for obstacle in others {
+            eprintln!("warning: {}", describe(obstacle));
+        }
+        if refused.is_empty() {
+            return Ok(());
+        }
+        let mut lines = Vec::from_iter(refused.iter().copied().map(describe));
+        let flags = differences::flags(refused.iter().filter_map(|obstacle| obstacle.name.as_deref()));
+        lines.extend((!flags.is_empty()).then(|| format!("To go on despite the differences, pass {flags}")));
+        let unaccepted = obstacles
+            .iter()
+            .filter(|obstacle| !obstacle.name.as_ref().is_some_and(|name| accepted.has(name)));
+        let values = values::render(unaccepted.filter_map(|obstacle| obstacle.remedy.as_ref()));
+        let rollout = plugin!(self.group.key, "rollout");
+        lines.extend((!values.is_empty()).then(|| {
+            format!(
+                "Add these values, upgrade the release, and run {rollout}\n{}",
+                values.trim_end()
+            )
+        }));
+        bail!(lines.join("\n"))
+    }
+
+    /// Closes the head, and opens it again if it refuses a definition.
+    async fn close_and_try(&self, head: &mut Site, dump: Option<&Dump>) -> anyhow::Result<Closed> {
+        // A session keeps the limit that it began with, and escapes can double the size of a row.
+        let limit = "SET @limit = @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824";
+        head.session.query(limit).await?;
+        let roomy = self.connect(self.head).await;
+        head.session.query("SET GLOBAL max_allowed_packet = @limit").await?;
+        *head = roomy?;
+        let mut closed = self.close(head).await?;
+        let Some(dump) = dump else { return Ok(closed) };
+        print_progress(self.start, &format!("trying the definitions on \"{}\"", self.head.name));
+        match closed.during(dump.try_definitions(&mut head.session)).await {
+            Ok(()) => Ok(closed),
+            Err(error) => self.reopen(closed, async { Ok(()) }).await.and(Err(error)),
+        }
     }
 
     fn accepted(&self) -> Accepted {
@@ -264,138 +275,86 @@ impl Seeding<'_> {
         }
     }
 
-    async fn replace_data(
-        &self,
-        Prepared {
+    async fn replace_data(&self, prepared: Prepared) -> anyhow::Result<()> {
+        let Prepared {
             source,
             dump,
             mut head,
+            closed,
             mut others,
-        }: Prepared,
-    ) -> anyhow::Result<()> {
+        } = prepared;
         print_progress(
             self.start,
             &format!("copying {} into \"{}\"", source.spec.address(), self.head.name),
         );
-        // A session keeps the limit that it began with, and escapes can double the size of a row.
-        let limit = "SET @limit = @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824";
-        head.session.query(limit).await?;
-        let roomy = self.connect(self.head).await;
-        head.session.query("SET GLOBAL max_allowed_packet = @limit").await?;
-        head = roomy?;
-        close(&mut head.session).await?;
-        mark_as_empty(&mut head.session).await?;
-        let (warnings, last) = if let Some(mut dump) = dump {
-            let warnings = dump.load(&mut head.session, self.start).await?;
-            let version = sql::row(&mut head.session, "SELECT VERSION()").await?;
-            let reset = if standby::series(version.only()) < Some((8, 2)) {
+        let mut closed = self.detach(closed, true).await?;
+        // The controllers forget their findings about the earlier data only while they see the claim and the mark.
+        let is_forgotten = self.wait_until_seen(|group| {
+            let status = standby::status(group)?;
+            [&status.discarded_gtid, &status.harmless_gtid, &status.skipped_gtid]
+                .iter()
+                .all(|set| set.is_none())
+                .then_some(())
+        });
+        closed.during(is_forgotten).await?;
+        let last = if let Some(mut dump) = dump {
+            closed
+                .during(Box::pin(dump.load(&mut head.session, self.start)))
+                .await?;
+            let version: String = query::value(&mut head.session, "VERSION()").await?;
+            let is_old = standby::series(&version) < Some((8, 2));
+            let reset = if is_old {
                 "RESET MASTER"
             } else {
                 "RESET BINARY LOGS AND GTIDS"
             };
-            (
-                warnings,
-                format!("{reset}; SET GLOBAL gtid_purged = '{}'; ", dump.executed),
-            )
+            format!("{reset}; SET GLOBAL gtid_purged = '{}'; ", dump.executed)
         } else {
             // Another site still has the group's accounts if this is repeated.
             let witness = others.values_mut().next().unwrap_or(&mut head);
             let accounts = Accounts::read(&mut witness.session).await?;
-            head = self.clone_source(&source, head).await?;
-            close(&mut head.session).await?;
+            head = closed.during(self.clone_source(&source, head)).await?;
+            closed = self.detach(self.close(&mut head).await?, false).await?;
             for statement in guard_statements() {
-                head.session
-                    .query(&statement.text(|_| None).unwrap_or_default())
-                    .await
-                    .context("cannot install the guard")?;
+                let text = statement.text(|_| None).unwrap_or_default();
+                head.session.query(&text).await.context("cannot install the guard")?;
             }
-            (
-                accounts.restore_own(&mut head.session, &self.accepted()).await?,
-                String::new(),
-            )
+            self.accepted()
+                .require(accounts.restore_own(&mut head.session).await?)?;
+            String::new()
         };
-        for warning in warnings {
-            eprintln!("warning: {warning}");
+        let marked = others.iter().filter(|(_, site)| site.has_data);
+        let marked = Vec::from_iter(marked.map(|(name, _)| name.clone()));
+        // Their first sessions have been idle for the whole copy.
+        for site in self.other_sites().filter(|site| marked.contains(&site.name)) {
+            let discarded = async { self.discard(&mut self.connect(site).await?).await };
+            discarded
+                .await
+                .with_context(|| format!("cannot mark \"{}\"", site.name))?;
         }
-        ensure!(
-            standby::is_being_seeded(&self.server.group(&self.options.group).await?),
-            "its claim was released"
-        );
-        // Their GTIDs may match the source's although their data does not.
-        for (name, site) in others.iter_mut().filter(|(_, site)| site.has_data) {
-            let marked = async {
-                mark_as_empty(&mut site.session).await?;
-                allow_reclone(&mut site.session).await
-            };
-            marked.await.with_context(|| format!("cannot mark \"{name}\""))?;
-        }
-        let executed = sql::row(
-            &mut head.session,
-            &format!("{last}{FENCE}; SELECT @@GLOBAL.gtid_executed"),
-        )
-        .await?;
-        let executed: GtidSet = executed.only().parse()?;
+        let mut executed = GtidSet::new();
+        let complete = async {
+            let row = query::row(&mut head.session, &format!("{last}SELECT @@GLOBAL.gtid_executed")).await?;
+            executed = row.only().parse()?;
+            Ok(())
+        };
+        self.reopen(closed, complete).await?;
         head.session.close().await;
-        let seen = wait_for(self.server, &self.options.group, RESPONSE_TIMEOUT, |group| {
-            // The controllers forget their findings about the earlier data only while they see the claim.
-            let status = standby::status(group)?;
-            let is_reset = status.state == SourceState::NeedsSeed
-                && status.discarded_gtid.is_none()
-                && status.harmless_gtid.is_none();
-            // Until the status shows its mark, a site appears to be a healthy replica.
+        // Until the status shows its mark, a site appears to be a healthy replica.
+        self.wait_until_seen(|group| {
             let recorded = |site: &SiteName| recorded::executed(fitness::status_of(group, site)?);
-            let mut marked = others.iter().filter(|(_, site)| site.has_data);
-            let are_marked = marked.all(|(name, _)| recorded(name).is_some_and(|set| has_discarded_data(&set)));
-            (is_reset && are_marked && recorded(&self.head.name)? == executed).then_some(())
-        });
-        seen.await?
-            .context("the controllers do not see the new data; check that they can log in to every site")?;
+            let are_marked = (marked.iter()).all(|name| recorded(name).is_some_and(|set| has_discarded_data(&set)));
+            (standby::status(group)?.state == SourceState::NeedsSeed
+                && are_marked
+                && recorded(&self.head.name)? == executed)
+                .then_some(())
+        })
+        .await?;
         claim::release_if_held(self.server, &self.options.group, Kind::Bootstrap, &self.claimant()).await
     }
-}
 
-/// Lets only this session write, as a reclone does. The lock keeps the sidecar from fencing the server while the session lasts.
-async fn close(head: &mut Administrator) -> anyhow::Result<()> {
-    let lock = sql::row(head, "SELECT GET_LOCK('bloodraven.clone', 5)").await?;
-    ensure!(
-        lock.only() == "1",
-        "another seed is running; to stop it, kill the session that IS_USED_LOCK('bloodraven.clone') returns on the head"
-    );
-    let statements = "STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = ON, GLOBAL offline_mode = ON, GLOBAL event_scheduler = OFF; \
-                      SET GLOBAL super_read_only = OFF";
-    head.query(&format!("{statements}; {DISABLE_BINLOG}")).await?;
-    Ok(())
-}
-
-/// A clone cannot drop a read-only schema.
-async fn allow_reclone(site: &mut Administrator) -> anyhow::Result<()> {
-    let query = "SELECT schema_name FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%'";
-    let schemas = sql::values(site, query).await?;
-    if !schemas.is_empty() {
-        close(site).await?;
-        for schema in schemas {
-            site.query(&format!("ALTER SCHEMA {} READ ONLY = 0", sql::identifier(&schema)))
-                .await?;
-        }
-        site.query(&format!("{FENCE}; DO RELEASE_LOCK('bloodraven.clone')"))
-            .await?;
+    async fn wait_until_seen(&self, find: impl FnMut(&Group) -> Option<()>) -> anyhow::Result<()> {
+        let seen = wait_for(self.server, &self.options.group, RESPONSE_TIMEOUT, find).await?;
+        seen.context("the controllers do not see the change; check that they can log in to every site")
     }
-    Ok(())
-}
-
-/// Commits the GTID that no other server has, so that the controllers do not take the site for one with data.
-async fn mark_as_empty(site: &mut Administrator) -> anyhow::Result<()> {
-    // The commit of a former primary would wait for acknowledgements. A server has at most one of the two plugins.
-    for side in ["source", "master"] {
-        drop(
-            site.query(&format!("SET GLOBAL rpl_semi_sync_{side}_enabled = OFF"))
-                .await,
-        );
-    }
-    let mark = format!(
-        "SET SESSION sql_log_bin = 1, SESSION lock_wait_timeout = 10; SET SESSION gtid_next = '{GIVEN_UP}:1'; BEGIN; COMMIT; \
-         SET SESSION gtid_next = 'AUTOMATIC'; {DISABLE_BINLOG}"
-    );
-    site.query(&mark).await?;
-    Ok(())
 }

@@ -589,8 +589,8 @@ spec:
                   generation:
                     default: 1
                     description: >-
-                      A cutover ends this generation, and the group ignores `source` from then on.
-                      Raise it to make the group a standby again.
+                      A cutover ends this generation, and from then on the group only watches
+                      `source` for writes. Raise it to make the group a standby again.
                     format: int64
                     maximum: 1000000
                     minimum: 1
@@ -3386,6 +3386,11 @@ spec:
                     description: That time.
                     format: date-time
                     type: string
+                  lateGtid:
+                    description: >-
+                      The transactions that the source has committed after the cutover, and that the
+                      group lacks.
+                    type: string
                   message:
                     description: The details, and the way out of a problem.
                     type: string
@@ -3424,10 +3429,32 @@ spec:
                     - SourceRemoved
                     - CutOver
                     type: string
+                  superUsers:
+                    description: The source's users that have `SUPER`, or whose sessions may have kept it.
+                    items:
+                      description: >-
+                        A user of the source that was seen with `SUPER`. A session keeps that privilege
+                        after it is revoked.
+                      properties:
+                        lastSession:
+                          description: The ID of its newest session when it was first seen without the privilege.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        user:
+                          description: The user name.
+                          type: string
+                      required:
+                      - user
+                      type: object
+                    type: array
                   withheldGtid:
                     description: >-
                       The transactions that the head has received from another server than that one,
                       and does not apply.
+                    type: string
+                  writers:
+                    description: Who could still write to the source under `read_only`, and how to stop them.
                     type: string
                   writesStopped:
                     description: The proof that no site accepts writes any more.

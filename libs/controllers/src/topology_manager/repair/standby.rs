@@ -1,7 +1,8 @@
-//! Keeps a standby following its source: chooses its head, runs the head's plan, and reports the result. The task is idle in
-//! any other group.
+//! Keeps a standby following its source: chooses its head, runs the head's plan, and reports the result. After the cutover
+//! the task watches that source. It is idle in any other group.
 
 mod cutover;
+mod former_source;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub(crate) struct Standby<P: Ports, K> {
     sidecars: K,
     owner: String,
     written_at: Duration,
+    /// When the former source is read next.
+    watch_at: Duration,
     /// The version of the write lease, and since when it has been that while a sidecar refused promises.
     lease_seen: Option<(ResourceVersion, Duration)>,
     last_logged: Option<String>,
@@ -51,6 +54,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             sidecars,
             owner,
             written_at: Duration::ZERO,
+            watch_at: Duration::ZERO,
             lease_seen: None,
             last_logged: None,
         }
@@ -62,6 +66,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             let is_open = |status: &bloodraven_types::source::SourceStatus| status.state != SourceState::CutOver;
             standby::is_standby(group)
                 || Mark::due(group).is_some()
+                || standby::former_source::watched(group).is_some()
                 || group.status.source.as_deref().is_some_and(is_open)
         };
         loop {
@@ -106,7 +111,8 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             group = self.ctx.store.write_annotations(&group, &changes).await?;
         }
         if !standby::is_standby(&group) {
-            return self.complete_cutover(&group).await.map(|()| false);
+            self.complete_cutover(&group).await?;
+            return self.watch_former_source(&group).await.map(|()| false);
         }
         let is_unprobed = |site: &SiteSpec| {
             fitness::status_of(&group, &site.name).is_none_or(|site| site.state == SiteState::Unknown)

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::relay_log::RelayLogFiles;
 use bloodraven_types::source::{ComparedSource, SourceSpec, SourceState};
@@ -19,11 +20,15 @@ use crate::replica::desired::Desired;
 use crate::replica::evidence::{Evidence, FAILING_MAX_BACKOFF, Read};
 use crate::replica::step::{Action, Actions, Decision, Locking, Notice, Plan};
 use crate::standby::record::Followed;
-use crate::standby::{self, Finding, SourceView, received};
+use crate::standby::{self, Finding, SourceView, applier, received};
 use crate::view::ServerView;
 
 /// The longest backoff between connections. Each follows a login to the source, so most of them succeed.
 const CONNECT_MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The same after the head has rejected the source's certificate. MySQL blocks an address after 100 failed handshakes in a row.
+const HANDSHAKE_MAX_BACKOFF: Duration = Duration::from_mins(30);
+/// How a receiver's error begins if it is `CR_SSL_CONNECTION_ERROR`.
+const TLS_ERROR: &str = "2026:";
 /// A receiver that hears nothing for this long is stopped, so that it connects as soon as the source responds again.
 const MAX_SILENCE_MS: u64 = 3_000;
 
@@ -94,11 +99,27 @@ impl Plan for Follow {
         // A receiver that is connected to another server than the compared one is stopped first.
         let is_withheld = admission.as_ref().is_some_and(|admission| admission.withheld.is_some());
         if let Some(channel) = channel.filter(|channel| !channel.sql_running && !is_unreadable && !is_withheld) {
+            let failure = applier_error(channel, evidence)?;
+            let provider = source.accounts.as_ref().and_then(|accounts| accounts.provider);
+            let harmless = failure.and_then(|failure| applier::find_harmless(failure, provider));
+            if let Some((harmless, admission)) = harmless.zip(admission.as_ref()) {
+                return Actions::of(Locking::Plain)
+                    .and_if(commits_wait(evidence)?, Change::StopWaiting)
+                    .and(Action::Skip(harmless))
+                    .and(Change::StartApplierBefore(admission.limit.clone()))
+                    .done(followed);
+            }
             let actions = start_applier(channel, admission, evidence)?;
+            let is_remedied =
+                failure.is_some_and(|failure| failure.refusing_setting().is_some()) && !actions.is_empty();
             return actions.done(match &channel.sql_error {
+                Some(_) if is_remedied && followed_before(desired) == Some(SourceState::Following) => followed,
                 Some(error) => report(
                     SourceState::ReplicationFailed,
-                    format!("the head's applier stops with an error, which its error log has in full: {error}"),
+                    format!(
+                        "the head's applier stops with error {error}. {}",
+                        applier::way_out(desired.group, failure)
+                    ),
                 ),
                 // The applier has merely reached its limit.
                 None if is_connected && followed_before(desired) == Some(SourceState::Following) => followed,
@@ -115,7 +136,13 @@ impl Plan for Follow {
         };
         let error = own.filter(has_failed).and_then(|channel| channel.io_error.clone());
         let error = error.filter(|error| !error.contains("(empty) username"));
-        if own.is_some() && (evidence.is_connecting()? || !evidence.may_restart(CONNECT_MAX_BACKOFF)?) {
+        let is_rejected = error.as_ref().is_some_and(|error| error.starts_with(TLS_ERROR));
+        let max_backoff = if is_rejected {
+            HANDSHAKE_MAX_BACKOFF
+        } else {
+            CONNECT_MAX_BACKOFF
+        };
+        if own.is_some() && (evidence.is_connecting()? || !evidence.may_restart(max_backoff)?) {
             return Actions::NONE.done(match error {
                 Some(error) => report(
                     SourceState::ReplicationFailed,
@@ -135,6 +162,13 @@ impl Plan for Follow {
             .and_if(is_unlimited, Change::StopThreads)
             .then(Self(Stage::Connect(error)))
     }
+}
+
+fn applier_error<'a>(channel: &Channel, evidence: &'a Evidence) -> Result<Option<&'a ApplierError>, Read> {
+    if channel.sql_error.is_none() {
+        return Ok(None);
+    }
+    Ok(evidence.applier_error.as_ref().ok_or(Read::ApplierError)?.as_ref())
 }
 
 fn followed_before(desired: &Desired<'_>) -> Option<SourceState> {

@@ -202,8 +202,8 @@ fn configuration(tree: &ExtractedTree, node: &MysqlNode, options: &LabOptions) -
 /// The lines that are the same on every server.
 const FIXED_CONFIGURATION: &str = "\
 mysqlx=OFF
+# As in the chart and in the official image.
 skip_name_resolve=ON
-host_cache_size=0
 
 # Only a controller makes a server writable; a restart never does.
 super_read_only=ON
@@ -227,7 +227,6 @@ event_scheduler=ON
 sync_binlog=1
 innodb_flush_log_at_trx_commit=1
 
-max_connections=150
 innodb_buffer_pool_size=64M
 # Since 8.0.30.
 loose_innodb_redo_log_capacity=32M

@@ -480,8 +480,8 @@ impl RoleStatements for SimSession {
         self.execute(Statement::ReceiveFrom(source.clone())).await
     }
 
-    async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
-        self.execute(Statement::ResetReplicaAll).await
+    async fn reset_replica_discarding(&mut self, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        self.execute(Statement::ResetReplicaAll(expendable.clone())).await
     }
 
     async fn change_source_discarding(
@@ -520,8 +520,12 @@ impl RoleStatements for SimSession {
         self.execute(Statement::EnableEvent(event.clone())).await
     }
 
+    async fn close_to_applications(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::PrepareForClone { discards: false }).await
+    }
+
     async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {
-        self.execute(Statement::PrepareForClone).await
+        self.execute(Statement::PrepareForClone { discards: true }).await
     }
 
     async fn clone_from(&mut self, donor: &ReplicationSource) -> Result<(), DatabaseError> {

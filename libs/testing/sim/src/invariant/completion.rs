@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::standby;
 use bloodraven_failover::view::primary;
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
 
@@ -24,12 +25,14 @@ impl WorldState {
         let Some(result) = run.result.clone() else { return };
         let untouched = |site: &SiteName| !self.history.disturbed.contains_key(site);
         let open = |site: &SiteName| self.servers.get(site).is_some_and(|server| server.accepts_writes());
+        // Adding `spec.source` rightly stops the writes, also between a run's last statement and its result.
+        let must_be_open = |site: &SiteName| untouched(site) && !standby::is_standby(group);
         let (target, source) = (&run.target_site, run.source_site.as_ref());
         let stalled = result.reason == Some(Reason::StatusStalled) || result.warnings.contains(&Warning::StatusStalled);
         let mut mismatches = Vec::new();
         match result.outcome {
             Outcome::Succeeded => {
-                if untouched(target) && !open(target) {
+                if must_be_open(target) && !open(target) {
                     mismatches.push(format!("succeeded, but \"{target}\" does not accept writes"));
                 }
                 let unpublished = group.spec.dns.is_some() && self.published.dns.as_ref() != Some(target);
@@ -41,7 +44,7 @@ impl WorldState {
                 }
             }
             Outcome::RolledBack => {
-                if let Some(source) = source.filter(|source| untouched(source) && !open(source)) {
+                if let Some(source) = source.filter(|source| must_be_open(source) && !open(source)) {
                     mismatches.push(format!("rolled back, but \"{source}\" does not accept writes"));
                 }
                 mismatches.extend(self.restore_failure(run, &result.warnings));

@@ -9,6 +9,7 @@
 mod cache;
 mod combinations;
 mod disturbance;
+mod handover;
 mod in_sync;
 mod inject;
 mod lease;

@@ -4,8 +4,8 @@
 //! spec.source ─► writes have stopped ─► the outside server takes over ─► the group follows it ─► cutover
 //! ```
 //!
-//! The script plays the other group of `kubectl bloodraven cutover --from`, and believes what this group's status says. Its
-//! server may fail over with a loss, or be lost for good.
+//! Either [`cutover --from`](super::handover) makes both moves, or the administrator edits the spec and the outside server is a plain
+//! one. That may fail over with a loss, or be lost for good.
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceS
 use bloodraven_types::{ConfigDuration, SiteName};
 
 use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
+use super::handover::Command;
 use super::script::{ScenarioKind, Script, one_of, random_duration};
 use crate::fixture::{address, uuid_of};
 use crate::invariant::Invariant;
@@ -45,6 +46,8 @@ const CHANGES: [Kind; 6] = [
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Survives,
+    /// It is another group, which gives the primary back.
+    Yields,
     /// Another server takes its address, without its latest transactions.
     FailsOver,
     Lost,
@@ -155,15 +158,24 @@ pub(super) fn add_outside_server(state: &mut WorldState) {
 pub(super) async fn drive(world: &World, script: &Script) {
     let fate = one_of(
         &mut Random::new(script.seed),
-        &[Fate::Survives, Fate::Survives, Fate::FailsOver, Fate::Lost],
+        &[Fate::Survives, Fate::Yields, Fate::FailsOver, Fate::Lost],
         Fate::Survives,
     );
     world.time.sleep_until(YIELD_AT).await;
-    let (host, port) = address(OUTSIDE);
-    world
-        .state()
-        .edit(|group| group.spec.source = Some(SourceSpec::new(host, port, "source".to_owned())));
-    if !complete(world, "the move to the outside server", take_over).await {
+    let mut command = Command::new(&world.state(), script.seed);
+    if fate != Fate::Yields {
+        let (host, port) = address(OUTSIDE);
+        (world.state()).edit(|group| group.spec.source = Some(SourceSpec::new(host, port, "source".to_owned())));
+    }
+    let move_out = |state: &mut WorldState| {
+        let stopped = if fate == Fate::Yields {
+            command.move_out(state)
+        } else {
+            last_transactions(state)
+        };
+        stopped.is_some_and(|stopped| take_over(state, &stopped))
+    };
+    if !complete(world, "the move to the outside server", move_out).await {
         return;
     }
     let is_following = |state: &mut WorldState| {
@@ -188,11 +200,16 @@ pub(super) async fn drive(world: &World, script: &Script) {
         .time
         .sleep_until(stops_at.saturating_sub(Duration::from_secs(2)))
         .await;
+    let mut command = Command::new(&world.state(), script.seed);
     let cut_over = |state: &mut WorldState| {
-        if state.now() >= stops_at {
-            state.change(OUTSIDE, Server::fence);
+        if fate == Fate::Yields {
+            command.move_back(state);
+        } else {
+            if state.now() >= stops_at {
+                state.change(OUTSIDE, Server::fence);
+            }
+            request_cutover(state, &mut attempts, fate);
         }
-        request_cutover(state, &mut attempts, fate);
         !standby::is_standby(state.api.group())
     };
     complete(world, "the cutover", cut_over).await;
@@ -221,21 +238,18 @@ async fn complete(world: &World, what: &str, mut step: impl FnMut(&mut WorldStat
     false
 }
 
-/// Makes the outside server writable once it has what the group says that its last primary had. Until then it follows the head.
-fn take_over(state: &mut WorldState) -> bool {
+/// What the group says that its last primary had.
+fn last_transactions(state: &WorldState) -> Option<GtidSet> {
+    let stopped = standby::status(state.api.group())?.writes_stopped.as_ref()?;
+    stopped.gtid_executed.as_ref()?.parse().ok()
+}
+
+/// Makes the outside server writable once it has these transactions. Until then it follows the head.
+fn take_over(state: &mut WorldState, stopped: &GtidSet) -> bool {
     let group = state.api.group();
-    let stopped = standby::status(group).and_then(|status| {
-        status
-            .writes_stopped
-            .as_ref()?
-            .gtid_executed
-            .as_ref()?
-            .parse::<GtidSet>()
-            .ok()
-    });
     let head = standby::head(group).and_then(|head| state.servers.get(head));
     let (head, now) = (head.cloned(), state.now());
-    let Some(((stopped, head), server)) = stopped.zip(head).zip(state.server(OUTSIDE)) else {
+    let Some((head, server)) = head.zip(state.server(OUTSIDE)) else {
         return false;
     };
     let history = stopped.union(&head.executed);

@@ -15,7 +15,7 @@ use crate::cluster::manual::{Manual, Section};
 use crate::cluster::writer::Writer;
 
 const VALUES: Section = Section("quick-start.md", "2. Install the controllers and a group");
-const SOURCE_ACCOUNT: Section = Section("migration.md", "1. Create an account on the source");
+const CHECK: Section = Section("migration.md", "1. Check the source");
 const ALLOW: Section = Section("migration.md", "2. Allow the source's host");
 const INSTALL: Section = Section("migration.md", "3. Install the group as a standby");
 const COPY: Section = Section("migration.md", "4. Copy the data");
@@ -103,14 +103,14 @@ impl Steps<'_> {
             !answer.is_empty()
         })?;
         let address = client.kubectl(&["get", "pod", SOURCE, "-o=jsonpath={.status.podIP}"])?;
-        manual.replace("legacy.example.com", address);
 
         let password = bloodraven_lab::Credentials::random()?.app.password;
         files::write_private(&manual.directory().join("follower-password"), password.as_bytes())?;
-        client.kubectl(&on_source(
-            &manual.read(SOURCE_ACCOUNT, "sql")?.concat().replace('…', &password),
-        ))?;
-        manual.run(SOURCE_ACCOUNT)?;
+        client.kubectl(&on_source(&manual.read(CHECK, "sql")?.concat().replace('…', &password)))?;
+        let forward = Forward::start(client, manual, SOURCE)?;
+        manual.run(CHECK)?;
+        drop(forward);
+        manual.replace("legacy.example.com", address);
         manual.merge_controller_values(ALLOW)?;
         manual.run(ALLOW)?;
         manual.with_group_values(&[], || {
@@ -267,7 +267,7 @@ impl Forward {
             .split(' ')
             .nth(2)
             .with_context(|| format!("cannot forward a port to {target}"))?;
-        manual.replace("doctor orders", format!("doctor orders --source-address={address}"));
+        manual.replace("legacy.example.com", address.to_owned());
         manual.replace("seed orders", format!("seed orders --source-address={address}"));
         Ok(forward)
     }

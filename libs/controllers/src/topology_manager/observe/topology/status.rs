@@ -50,6 +50,11 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             &group.key,
             Report::Standby(standby::is_standby(group), standby::status(group)),
         );
+        let late = standby::former_source::late_writes(group).unwrap_or_default();
+        (self.report)(
+            &group.key,
+            Report::LateWrites(u64::try_from(late.count()).unwrap_or(u64::MAX)),
+        );
     }
 
     /// Reports the sites' metrics and passes their status to the task that writes it.

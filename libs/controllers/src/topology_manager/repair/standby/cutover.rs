@@ -27,7 +27,7 @@ use bloodraven_types::{EventReason, Group, SiteSpec, Timestamp};
 
 use super::{MAX_WRITE_ATTEMPTS, Standby};
 use crate::common::applier_locks::{self, ApplierChange};
-use crate::common::partial_transaction::{replication_source, sources_without_new_transactions};
+use crate::common::partial_transaction::sources_without_new_transactions;
 use crate::common::role_lock::LockedSession;
 use crate::common::writable::{MakeWritable, NotWritable, Progress};
 use crate::common::{lease, role};
@@ -36,6 +36,8 @@ use crate::topology_manager::repair::{Blocked, HeldClaim, take_claim};
 
 /// How often the source is read while it accepts writes. The write outage begins when it stops.
 const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The same while some accounts ignore `read_only`. Each read is a new login then, and lists all accounts.
+const ACCOUNTS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long one pass waits for the source or the head, before it checks everything else again.
 const ATTEMPT_DURATION: Duration = Duration::from_secs(2);
 /// How long the head's sidecar may take to learn of the cutover. Until then it would fence the head.
@@ -169,14 +171,20 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
                 .take_verified(&ServerAddress::administrative(group, head))
                 .await?;
             let verdict = loop {
-                let Judged { verdict, server, .. } =
-                    self.judge(group, request, &mut session, SourceRead::State).await?;
+                let Judged {
+                    verdict,
+                    server,
+                    source,
+                } = self.judge(group, request, &mut session, SourceRead::State).await?;
                 let left = end.saturating_sub(ctx.clock.monotonic());
                 match (&verdict, &obstacle) {
                     (Verdict::Refuse(_), _) => break verdict,
                     (_, Some(obstacle)) => break Verdict::Wait(obstacle.clone()),
                     // An applier that has reached its limit needs the next pass.
                     _ if left.is_zero() || !server.is_applying() => break verdict,
+                    (Verdict::AwaitSource(_), None) if source.is_some_and(|source| source.read_only) => {
+                        ctx.clock.sleep(ACCOUNTS_POLL_INTERVAL).await;
+                    }
                     (Verdict::AwaitSource(_), None) => ctx.clock.sleep(SOURCE_POLL_INTERVAL).await,
                     // In short steps, because the source's fence may have disconnected the receiver.
                     (Verdict::CatchUp(goal), None)
@@ -227,8 +235,15 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         read: SourceRead,
     ) -> Result<Judged, Blocked> {
         let server = replica::observe(head).await?;
-        let source = self.ctx.sessions.read_source(group, read).await;
+        let mut source = self.ctx.sessions.read_source(group, read).await;
         let mut verdict = rule::judge(group, request, &server, source.as_ref());
+        if let Some((source, spec)) = source.as_mut().ok().zip(standby::source_spec(group))
+            && let Some(missing) = rule::find_possible_heartbeats(&verdict, &server, source)
+            && let Ok(writes) = self.ctx.sessions.find_source_writes(group, spec, &missing).await
+        {
+            source.dispensable = missing.subtract(&writes);
+            verdict = rule::judge(group, request, &server, Ok(source));
+        }
         // A former primary that takes over again is the one place where its own are resolved.
         let is_former_primary =
             head::own_history(group).is_some_and(|own| own.former_primary.as_ref() == standby::head(group));
@@ -310,14 +325,8 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let judged = self.judge(group, request, session, SourceRead::DetailsAnew).await?;
         let Judged { verdict, server, .. } = &judged;
         if matches!(verdict, Verdict::Proceed(_)) && !server.channels.is_empty() {
-            // Only a forced cutover gets here with transactions that the applier cannot apply.
-            if !server.unapplied().is_empty() {
-                let own = group.site(&session.address().site).map(replication_source);
-                session
-                    .change_source_discarding(&own.ok_or_else(changed)?, &server.unapplied())
-                    .await?;
-            }
-            session.reset_replica_all().await?;
+            // These are a provider's heartbeats or, in a forced cutover, transactions that the applier cannot apply.
+            session.reset_replica_discarding(&server.unapplied()).await?;
         }
         Ok(judged)
     }
@@ -342,6 +351,9 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             }
             let status = group.status.source.as_deref_mut().ok_or_else(changed)?;
             status.cutover = Some(result.clone());
+            // Whatever the source commits beyond this is a write after the cutover.
+            let seen = source.as_ref().map(|source| source.logged.to_string());
+            status.gtid_executed = seen.or(status.gtid_executed.take());
             let changes = [(STANDBY.to_owned(), Some(Mark::CutOver(status.generation).to_string()))].into();
             let written = store.write_status(&group, &group.status).await?;
             Ok(store.write_annotations(&written, &changes).await.map(drop)?)

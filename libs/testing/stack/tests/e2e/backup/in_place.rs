@@ -142,7 +142,8 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
     let mut blocker = stack.lab().mysql(IAD).await?;
     blocker.query_drop("LOCK TABLES app.orders WRITE").await?;
     run(&stack, "revoke-hold orders --operation=migrate --instance=1").await?;
-    let restored = stack.wait_for_success(&id).await?;
+    // Kubernetes restarts a server however it has exited.
+    let restored = stack.with_server_supervisor(stack.wait_for_success(&id)).await??;
     let reusable = format!("GTID_SUBTRACT('{assigned}', @@gtid_purged)");
     assert_eq!(select(&stack, IAD, &reusable).await?, "");
     assert_restored(&stack, &ALL_SITES, 5).await?;
@@ -174,7 +175,7 @@ async fn a_restore_keeps_the_configuration_and_can_be_undone() -> TestResult {
         timeline: Some(1),
         ..RestoreRequest::default()
     };
-    restore(&stack, undo).await?;
+    stack.with_server_supervisor(restore(&stack, undo)).await??;
     assert_restored(&stack, &ALL_SITES, 2).await?;
     stack.wait_until_archived().await?;
     Ok(stack.down().await?)

@@ -3,6 +3,7 @@
 mod accounts;
 mod after_fence;
 mod archive;
+mod awkward;
 mod buckets;
 mod checks;
 mod copy;

@@ -30,7 +30,7 @@ async fn read_rows(stack: &Stack, site: &str, query: &str) -> TestResult<Vec<Vec
 }
 
 /// The swap script, without the commands that only the `mysql` client understands.
-async fn read_script(stack: &Stack) -> TestResult<String> {
+pub(super) async fn read_script(stack: &Stack) -> TestResult<String> {
     let script = select(stack, IAD, "script FROM restored_one._bloodraven_restore").await?;
     println!("{script}");
     Ok(script.replace(";;\nDELIMITER ;", ";").replace("DELIMITER ;;", ""))
@@ -152,11 +152,9 @@ async fn a_swap_respects_later_changes() -> TestResult {
     root("INSERT INTO users () VALUES (); INSERT INTO posts VALUES (42); DROP SCHEMA restored_one_replaced").await?;
     assert!(root("UPDATE users SET mood = '👎'").await.is_err());
     assert!(root(&script).await.unwrap_err().to_string().contains("were swapped"));
-    let (code, output) = plugin(&stack, &["restore", "orders", "--table", "app.posts"]).await?;
-    assert!(
-        code == Some(2) && output.contains("disable sql_require_primary_key"),
-        "{output}"
-    );
+    run(&stack, "restore orders --table app.posts --into restored_two").await?;
+    let copied = "CONCAT(author, @@GLOBAL.sql_require_primary_key) FROM restored_two.posts";
+    assert_eq!(select(&stack, IAD, copied).await?, "421");
     Ok(stack.down().await?)
 }
 

@@ -181,6 +181,6 @@ async fn a_primary_at_its_connection_limit_is_reported() -> TestResult {
             .contains("Too many connections: iad")
     );
     assert_eq!(plugin(&stack, &["stability", "orders"]).await?.0, Some(1));
-    root.query_drop("SET GLOBAL max_connections = 150").await?;
+    root.query_drop("SET GLOBAL max_connections = DEFAULT").await?;
     wait_for_site(&stack, IAD, "without problems", |status| status.problems.is_empty()).await
 }

@@ -60,7 +60,7 @@ async fn a_plain_server_moves_into_a_group() -> TestResult {
     .await?;
     cut_over(&stack, &[], 0, "requested the cutover").await?;
     assert_eq!(writable_sites(&stack).await?, [""; 0]);
-    source.execute("SET GLOBAL read_only = ON").await?;
+    source.execute("SET GLOBAL super_read_only = ON").await?;
     stack.wait_for_source(SourceState::CutOver).await?;
     wait_for_write(&ledger).await?;
     assert_eq!(stack.wait_until_settled().await?, "iad");

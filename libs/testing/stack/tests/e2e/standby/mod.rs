@@ -1,10 +1,15 @@
 //! Groups that follow an outside source.
 
+mod behaviour;
+mod following;
+mod generated;
 mod groups;
 mod migration;
 mod problems;
+mod providers;
 mod reconnects;
 mod seeding;
+mod writers;
 
 use std::time::Duration;
 
@@ -59,4 +64,37 @@ async fn write_as_application(stack: &Stack) -> TestResult {
         .mysql_opts_at(stack.service(), bloodraven_stack::lab::MysqlAccount::App);
     let write = async || Ok(Some(connect(&options).await?.query_drop(INSERT).await?));
     eventually("a write", STEP_TIMEOUT, write).await
+}
+
+/// Runs `seed`, which must fail with each of the texts. Returns its output.
+async fn assert_seed_refused(stack: &Stack, arguments: &[&str], texts: &[&str]) -> String {
+    let refusal = stack
+        .seed(arguments)
+        .await
+        .expect_err("the seed has succeeded")
+        .to_string();
+    for text in texts {
+        assert!(refusal.contains(text), "no {text:?} in: {refusal}");
+    }
+    refusal
+}
+
+/// Waits until a query gives the expected text on each of the sites.
+async fn wait_for_value(stack: &Stack, sites: &[&str], query: &str, expected: &str) -> TestResult {
+    for site in sites {
+        let read = async || {
+            let found: Option<String> = stack.lab().mysql(site).await?.query_first(query).await?;
+            Ok(found.filter(|found| found == expected))
+        };
+        eventually(&format!("{query} to give {expected} on {site}"), STEP_TIMEOUT, read).await?;
+    }
+    Ok(())
+}
+
+/// The statements at the end of a message, which it tells the source's administrator to run.
+fn advised_statements(message: &str) -> TestResult<&str> {
+    let (_, advice) = message
+        .split_once("run as its administrator: ")
+        .ok_or(format!("no statement in: {message}"))?;
+    Ok(advice.lines().next().unwrap_or_default())
 }

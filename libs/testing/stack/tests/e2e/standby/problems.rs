@@ -179,7 +179,7 @@ async fn two_histories_are_not_merged() -> TestResult {
         message.contains("1 transaction") && message.contains("--discard"),
         "{message}"
     );
-    root.query_drop(format!("{INSERT}; {INSERT}; SET GLOBAL read_only = ON"))
+    root.query_drop(format!("{INSERT}; {INSERT}; SET GLOBAL super_read_only = ON"))
         .await?;
     cut_over(&stack, &["--wait"], 1, "that the source lacks").await?;
     assert_eq!(count_orders(&mut stack.lab().mysql("iad").await?).await?, rows);
@@ -218,7 +218,7 @@ async fn a_head_with_a_full_volume_is_replaced() -> TestResult {
 
     patch_spec(&stack, &json!({ "replication": { "maxCommitStallSeconds": null } })).await?;
     check_follows(&source, &stack, &["pdx", "ord"]).await?;
-    source.execute("SET GLOBAL read_only = ON").await?;
+    source.execute("SET GLOBAL super_read_only = ON").await?;
     patch_spec(&stack, &json!({ "durability": "Async" })).await?;
     cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
     let report = stack.verify_ledger_against(ledger, "pdx", &["ord"]).await?;

@@ -31,8 +31,7 @@ const SCHEMA: &str = r"
     INSERT INTO a_child VALUES (5, 0);
     CREATE DEFINER = app EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM no_key;
     CREATE ROLE reader; GRANT SELECT ON `we``ird`.* TO reader; CREATE USER analyst IDENTIFIED BY RANDOM PASSWORD DEFAULT ROLE reader;
-    ALTER USER analyst IDENTIFIED BY RANDOM PASSWORD RETAIN CURRENT PASSWORD;
-    GRANT SHOW VIEW, TRIGGER, EVENT ON *.* TO follower";
+    ALTER USER analyst IDENTIFIED BY RANDOM PASSWORD RETAIN CURRENT PASSWORD";
 
 /// What a copy of [`SCHEMA`] must have in common with it.
 async fn describe(mut session: mysql_async::Conn) -> TestResult<Vec<String>> {
@@ -104,7 +103,7 @@ async fn a_dump_copies_everything() -> TestResult {
         count_orders(&mut source.root().await?).await?
     );
 
-    source.execute("SET GLOBAL read_only = ON").await?;
+    source.execute("SET GLOBAL super_read_only = ON").await?;
     cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
     write_as_application(&stack).await?;
     let is_enabled = async || Ok(event_status(&stack).await?.filter(|status| status == "ENABLED"));
@@ -118,13 +117,8 @@ async fn event_status(stack: &Stack) -> TestResult<Option<String>> {
     Ok(stack.lab().mysql("iad").await?.query_first(query).await?)
 }
 
-/// Runs `seed`, which must fail with `text`.
 async fn assert_refused(stack: &Stack, text: &str) {
-    let result = stack.seed(&["--discard"]).await;
-    assert!(
-        result.as_ref().is_err_and(|error| error.to_string().contains(text)),
-        "{result:?}"
-    );
+    super::assert_seed_refused(stack, &["--discard"], &[text]).await;
 }
 
 /// A dump from 8.0 into 8.4 refuses what it would change, a repeated one leaves only the source's current accounts, and the
@@ -179,7 +173,7 @@ async fn a_dump_refuses_what_it_would_change() -> TestResult {
         stack.lab().mysql("ord").await?.query::<String, _>(query).await?,
         ["dbaY2"]
     );
-    source.execute("SET GLOBAL read_only = ON").await?;
+    source.execute("SET GLOBAL super_read_only = ON").await?;
     cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
     let target = if stack.wait_until_settled().await? == "iad" {
         "pdx"
@@ -216,7 +210,7 @@ async fn a_clone_keeps_the_groups_accounts() -> TestResult {
         .await?;
     stack.seed(&["--method=clone"]).await?;
     check_follows(&source, &stack, &["iad", "pdx", "ord"]).await?;
-    source.execute("SET GLOBAL read_only = ON").await?;
+    source.execute("SET GLOBAL super_read_only = ON").await?;
     cut_over(&stack, &["--wait"], 0, "cutover succeeded").await?;
     write_as_application(&stack).await?;
     stack.wait_until_settled().await?;

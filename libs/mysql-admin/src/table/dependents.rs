@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use bloodraven_mysql::Administrator;
-use bloodraven_types::sql::quoted;
+use bloodraven_types::sql::{identifier, quoted};
 
 use super::Table;
-use crate::sql::{self, identifier};
+use crate::query;
 
 const FOREIGN_KEYS: &str = "SELECT k.table_schema AS schema_name, k.table_name AS table_name, k.constraint_name AS name, \
      k.referenced_table_schema AS parent_schema, k.referenced_table_name AS parent_table, r.delete_rule AS on_delete, r.update_rule AS on_update, \
@@ -14,27 +14,35 @@ const FOREIGN_KEYS: &str = "SELECT k.table_schema AS schema_name, k.table_name A
      FROM information_schema.key_column_usage k JOIN information_schema.referential_constraints r \
      USING (constraint_schema, table_name, constraint_name) WHERE k.referenced_table_name IS NOT NULL GROUP BY 1, 2, 3, 4, 5, 6, 7 ORDER BY 1, 2, 3";
 
-pub(crate) struct Trigger {
-    pub(crate) name: String,
+/// A trigger on a table.
+pub struct Trigger {
+    /// Its name in the schema of its table.
+    pub name: String,
     /// The `CRC32` of its body.
-    pub(crate) checksum: u32,
-    pub(crate) drop: String,
-    /// These change the session's schema and settings.
-    pub(crate) create: [String; 3],
+    pub checksum: u32,
+    /// The statement that sets up a session for its definition.
+    settings: String,
+    definition: String,
 }
 
-pub(crate) struct ForeignKey {
-    pub(crate) name: String,
-    pub(crate) child: Table,
-    pub(crate) parent: Table,
+/// A foreign key.
+#[derive(Clone)]
+pub struct ForeignKey {
+    /// Its name, which is unique in the schema of the child.
+    pub name: String,
+    /// The table that has it.
+    pub child: Table,
+    /// The table that it refers to.
+    pub parent: Table,
     /// The quoted names in the child and in the parent, each separated by commas.
-    pub(crate) columns: [String; 2],
-    pub(crate) create: String,
+    pub columns: [String; 2],
+    /// Its `ON DELETE` and `ON UPDATE` clauses.
+    actions: String,
 }
 
 impl Trigger {
     /// In the order in which they run.
-    pub(crate) async fn list(session: &mut Administrator, table: &Table) -> Result<Vec<Self>> {
+    pub async fn list(session: &mut Administrator, table: &Table) -> Result<Vec<Self>> {
         let query = format!(
             "SELECT trigger_name AS name, CRC32(action_statement) AS crc FROM information_schema.triggers WHERE event_object_schema = {} AND event_object_table = {} \
              ORDER BY action_order, name",
@@ -42,64 +50,80 @@ impl Trigger {
             quoted(&table.name)
         );
         let (schema, mut triggers) = (identifier(&table.schema), Vec::new());
-        for row in sql::rows(session, &query).await? {
+        for row in query::rows(session, &query).await? {
             let name: String = row.get("name")?;
             let qualified = format!("{schema}.{}", identifier(&name));
-            let shown = sql::row(session, &format!("SHOW CREATE TRIGGER {qualified}")).await?;
+            let shown = query::row(session, &format!("SHOW CREATE TRIGGER {qualified}")).await?;
             let [mode, collation]: [String; 2] = [shown.get("sql_mode")?, shown.get("collation_connection")?];
             triggers.push(Self {
                 name,
                 checksum: row.get("crc")?,
-                drop: format!("DROP TRIGGER IF EXISTS {qualified}"),
-                create: [
-                    format!("USE {schema}"),
-                    format!(
-                        "SET sql_mode = {}, collation_connection = {}",
-                        quoted(&mode),
-                        quoted(&collation)
-                    ),
-                    shown.get("sql original statement")?,
-                ],
+                settings: format!(
+                    "SET sql_mode = {}, collation_connection = {}",
+                    quoted(&mode),
+                    quoted(&collation)
+                ),
+                definition: shown.get("sql original statement")?,
             });
         }
         Ok(triggers)
+    }
+
+    /// The statements that create it in a schema. They change the session's schema and settings.
+    pub fn create_in(&self, schema: &str) -> [String; 3] {
+        [
+            format!("USE {}", identifier(schema)),
+            self.settings.clone(),
+            self.definition.clone(),
+        ]
+    }
+
+    /// The statement that drops it from a schema.
+    pub fn drop_from(&self, schema: &str) -> String {
+        format!(
+            "DROP TRIGGER IF EXISTS {}.{}",
+            identifier(schema),
+            identifier(&self.name)
+        )
     }
 }
 
 impl ForeignKey {
     /// All of the server's.
-    pub(crate) async fn list(session: &mut Administrator) -> Result<Vec<Self>> {
+    pub async fn list(session: &mut Administrator) -> Result<Vec<Self>> {
         let mut keys = Vec::new();
-        for row in sql::rows(session, &format!("SET group_concat_max_len = 8192; {FOREIGN_KEYS}")).await? {
+        for row in query::rows(session, &format!("SET group_concat_max_len = 8192; {FOREIGN_KEYS}")).await? {
             let text = |column| row.get::<String>(column);
             let (name, child) = (text("name")?, Table::from_row(&row)?);
             let parent = Table {
                 schema: text("parent_schema")?,
                 name: text("parent_table")?,
             };
-            let create = format!(
-                "ALTER TABLE {} ADD CONSTRAINT {} FOREIGN KEY ({}) REFERENCES {} ({}) ON DELETE {} ON UPDATE {}",
-                child.quoted(),
-                identifier(&name),
-                text("own_columns")?,
-                parent.quoted(),
-                text("parent_columns")?,
-                text("on_delete")?,
-                text("on_update")?
-            );
             keys.push(Self {
                 name,
                 child,
                 parent,
                 columns: [text("own_columns")?, text("parent_columns")?],
-                create,
+                actions: format!("ON DELETE {} ON UPDATE {}", text("on_delete")?, text("on_update")?),
             });
         }
         Ok(keys)
     }
 
+    /// The statement that adds it.
+    pub fn create(&self) -> String {
+        let [own, referenced] = &self.columns;
+        format!(
+            "ALTER TABLE {} ADD CONSTRAINT {} FOREIGN KEY ({own}) REFERENCES {} ({referenced}) {}",
+            self.child.quoted(),
+            identifier(&self.name),
+            self.parent.quoted(),
+            self.actions
+        )
+    }
+
     /// The statement that drops the key from its table, which may have been renamed.
-    pub(crate) fn drop_from(&self, table: &Table) -> String {
+    pub fn drop_from(&self, table: &Table) -> String {
         format!(
             "ALTER TABLE {} DROP FOREIGN KEY {}",
             table.quoted(),

@@ -2,21 +2,21 @@
 
 use anyhow::{Result, ensure};
 use bloodraven_mysql::Administrator;
-use bloodraven_types::sql::quoted;
+use bloodraven_types::sql::{identifier, quoted};
 
 use super::Table;
-use crate::sql::{self, identifier};
+use crate::query;
 
 impl Table {
     /// What follows the name in its `CREATE TABLE` statement, as MySQL prints it.
-    pub(crate) async fn definition(&self, session: &mut Administrator) -> Result<String> {
+    pub async fn definition(&self, session: &mut Administrator) -> Result<String> {
         let query = format!("SET sql_quote_show_create = ON; SHOW CREATE TABLE {}", self.quoted());
-        let statement: String = sql::row(session, &query).await?.get("create table")?;
+        let statement: String = query::row(session, &query).await?.get("create table")?;
         Ok(statement.replacen(&format!("CREATE TABLE {} ", identifier(&self.name)), "", 1))
     }
 
     /// The same with every character. This creates temporary tables, so it is for a scratch server.
-    pub(crate) async fn exact_definition(&self, session: &mut Administrator) -> Result<String> {
+    pub async fn exact_definition(&self, session: &mut Administrator) -> Result<String> {
         let printed = self.definition(session).await?;
         if !printed.contains('?') {
             return Ok(printed);
@@ -35,7 +35,7 @@ impl Table {
              WHERE {} AND data_type IN ('enum', 'set') AND column_type LIKE '%?%'",
             self.condition()
         );
-        for column in sql::rows(session, &lists).await? {
+        for column in query::rows(session, &lists).await? {
             let [name, kind, shown]: [String; 3] = [column.get("name")?, column.get("kind")?, column.get("type")?];
             let name = identifier(&name);
             let members = self
@@ -63,7 +63,7 @@ impl Table {
              SELECT item FROM mysql.members WHERE item + 0 <> 0 ORDER BY item; DROP TEMPORARY TABLE mysql.members",
             self.quoted()
         );
-        let rows = sql::rows(session, &query).await?;
+        let rows = query::rows(session, &query).await?;
         rows.iter().map(|row| Ok(quoted(&row.get::<String>("item")?))).collect()
     }
 }

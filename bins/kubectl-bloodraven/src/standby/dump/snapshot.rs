@@ -6,32 +6,37 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
+use bloodraven_mysql_admin::query;
 
-use super::checks::Source;
-use super::sql;
+use crate::standby::source::Source;
 
 /// How long to look for a moment without a commit, before the tables are locked or the dump gives up.
 const SEARCH_DURATION: Duration = Duration::from_secs(20);
+const XA_PRIVILEGE: &str = "XA_RECOVER_ADMIN";
 const SEARCH_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Begins a transaction in `session`, and returns its GTID set. `tables` are quoted names.
 pub(super) async fn begin(session: &mut Administrator, source: &Source, tables: &[String]) -> anyhow::Result<GtidSet> {
-    let lists_xa = sql::global_privileges(session)
-        .await?
-        .iter()
-        .any(|name| name == "XA_RECOVER_ADMIN");
+    let lists_xa = query::grants(session).await?.has_global(XA_PRIVILEGE);
     let executed = find(session, source, tables, lists_xa).await?;
+    find_hidden_xa(session)
+        .await?
+        .map_or(Ok(executed), |problem| bail!(problem))
+}
+
+/// The problem of a source that may have prepared transactions, if its account cannot list them.
+pub(in crate::standby) async fn find_hidden_xa(session: &mut Administrator) -> anyhow::Result<Option<&'static str>> {
     // A transaction that was prepared before a restart has locks, but no thread.
     let signs = "SHOW GLOBAL STATUS WHERE variable_name = 'Com_xa_prepare' AND value > 0; \
                  SELECT 1 FROM performance_schema.data_locks WHERE IFNULL(thread_id, 0) = 0 LIMIT 1";
-    ensure!(
-        lists_xa || sql::rows(session, signs).await?.is_empty(),
-        "the source uses XA transactions, and a dump would lose a prepared one; GRANT XA_RECOVER_ADMIN ON *.* to its account"
-    );
-    Ok(executed)
+    let is_hidden =
+        !query::grants(session).await?.has_global(XA_PRIVILEGE) && !query::rows(session, signs).await?.is_empty();
+    Ok(is_hidden.then_some(
+        "the source uses XA transactions, and a dump would lose a prepared one; GRANT XA_RECOVER_ADMIN ON *.* to its account",
+    ))
 }
 
 async fn find(
@@ -43,10 +48,10 @@ async fn find(
     if let Some(executed) = search(session, SEARCH_DURATION, lists_xa).await? {
         return Ok(executed);
     }
-    if lists_xa && let Some(prepared) = sql::rows(session, "XA RECOVER CONVERT XID").await?.first() {
+    if lists_xa && let Some(prepared) = query::rows(session, "XA RECOVER CONVERT XID").await?.first() {
         bail!(
             "the source has the prepared XA transaction {}, which a dump would lose; commit it or roll it back",
-            prepared.get("data")
+            prepared.text("data")
         );
     }
     let busy = "the source commits without a pause, so no snapshot has a known GTID set";
@@ -79,10 +84,10 @@ async fn search(session: &mut Administrator, limit: Duration, lists_xa: bool) ->
     );
     let end = Instant::now() + limit;
     while Instant::now() < end {
-        if let [result] = sql::rows(session, &attempt).await?.as_slice()
-            && result.get("is_exact") == "1"
+        if let [result] = query::rows(session, &attempt).await?.as_slice()
+            && result.text("is_exact") == "1"
         {
-            return Ok(Some(result.get("executed").parse()?));
+            return Ok(Some(result.text("executed").parse()?));
         }
         tokio::time::sleep(SEARCH_INTERVAL).await;
     }

@@ -1,0 +1,109 @@
+//! Restores of tables that were renamed, moved between servers, or created without InnoDB's checks.
+
+use bloodraven_stack::Storage;
+use bloodraven_types::backup::RestoreRequest;
+
+use super::checks::{assert_refused, commit, start};
+use super::in_place::{assert_warns, restore, select};
+use super::tables::read_script;
+use crate::fleet::fixture::*;
+
+/// A swap completes although a renamed table has the constraints' names, and changes nothing while another one takes them. A table
+/// that only fits without `innodb_strict_mode` is restored to every site.
+#[tokio::test(flavor = "multi_thread")]
+async fn taken_names_and_wide_rows_are_restored() -> TestResult {
+    let stack = start(options("names").with_backup(Storage::Directory)).await?;
+    let root = async |statements: &str| as_root(&stack, IAD, &[&format!("USE app; {statements}")]).await;
+    let columns = Vec::from_iter((0..200).map(|index| format!("c{index} VARCHAR(10)"))).join(", ");
+    root(&format!(
+        "SET innodb_strict_mode = OFF; CREATE TABLE wide ({columns}); INSERT INTO wide (c9) VALUES ('x')"
+    ))
+    .await?;
+    root("CREATE TABLE sale (id INT, CONSTRAINT ordered FOREIGN KEY (id) REFERENCES orders (id), CONSTRAINT positive CHECK (id > 0)); \
+          CREATE TRIGGER sold AFTER DELETE ON wide FOR EACH ROW DO 0; \
+          SET innodb_ft_enable_stopword = OFF; CREATE TABLE posts (body TEXT, FULLTEXT (body))")
+    .await?;
+    let mistake = commit(&stack, IAD, "RENAME TABLE app.sale TO app.sale_old").await?;
+    root("CREATE TABLE sale LIKE sale_old").await?;
+    let tables = "--table app.sale --table app.wide";
+    let output = run(
+        &stack,
+        &format!("restore orders {tables} --into restored_one --before {mistake}"),
+    )
+    .await?;
+    assert!(
+        output.contains("now named ordered_restored1") && output.contains("now named positive_restored1"),
+        "{output}"
+    );
+    catch_up(&stack, ORD, IAD).await?;
+    assert_eq!(
+        select(&stack, ORD, "CONCAT(c9, @@innodb_strict_mode) FROM restored_one.wide").await?,
+        "x1"
+    );
+
+    let script = read_script(&stack).await?;
+    for constraint in [
+        "positive_restored1 CHECK (id > 0)",
+        "Ordered_restored1 FOREIGN KEY (id) REFERENCES orders (id)",
+    ] {
+        root(&format!("CREATE TABLE later (id INT, CONSTRAINT {constraint})")).await?;
+        let executed = select(&stack, IAD, "@@gtid_executed").await?;
+        let refusal = root(&script).await.unwrap_err().to_string();
+        assert!(refusal.contains("first rename or drop the constraint"), "{refusal}");
+        assert_eq!(select(&stack, IAD, "@@gtid_executed").await?, executed);
+        root("DROP TABLE later").await?;
+    }
+    root(&script).await?;
+    catch_up(&stack, ORD, IAD).await?;
+    let constraints = "GROUP_CONCAT(table_name, '.', constraint_name ORDER BY constraint_name) FROM information_schema.table_constraints \
+         WHERE table_schema = 'app' AND table_name LIKE 'sale%'";
+    let expected = "sale_old.ordered,sale.ordered_restored1,sale_old.positive,sale.positive_restored1";
+    assert_eq!(select(&stack, ORD, constraints).await?, expected);
+    let output = run(&stack, "restore orders --table app.posts --into restored_two").await?;
+    assert!(output.contains("may have had other stopwords"), "{output}");
+    Ok(stack.down().await?)
+}
+
+/// A discarded tablespace stops no restore. The rows of an imported one are named as missing, also under the table's later name.
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_tablespaces_do_not_stop_a_restore() -> TestResult {
+    let stack = start(options("tablespaces").with_backup(Storage::Directory)).await?;
+    let root = async |statements: &str| as_root(&stack, IAD, &[&format!("USE app; {statements}")]).await;
+    root("CREATE TABLE incoming (id INT PRIMARY KEY) COMMENT 'own'; INSERT INTO incoming VALUES (1), (2)").await?;
+    let file = |site| TestResult::Ok(stack.lab().site(site)?.data_dir.join("app/incoming.ibd"));
+    let mut exporter = stack.lab().mysql(IAD).await?;
+    mysql_async::prelude::Queryable::query_drop(&mut exporter, "FLUSH TABLES app.incoming FOR EXPORT").await?;
+    let exported = std::fs::read(file(IAD)?)?;
+    exporter.disconnect().await?;
+    root("ALTER TABLE incoming DISCARD TABLESPACE").await?;
+    insert(&stack, IAD, 3).await?;
+    let restored = restore(&stack, RestoreRequest::default()).await?;
+    assert_warns(
+        &restored,
+        "app.incoming has no rows, because its tablespace was discarded",
+    );
+
+    for site in [IAD, PDX, ORD] {
+        std::fs::write(file(site)?, &exported)?;
+    }
+    let primary = stack.wait_until_settled().await?;
+    stack.wait_until_archived().await?;
+    let later = "USE app; ALTER TABLE incoming IMPORT TABLESPACE; RENAME TABLE incoming TO arrived; DELETE FROM arrived WHERE id = 1";
+    as_root(&stack, &primary, &[later]).await?;
+    insert(&stack, &primary, 1).await?;
+    stack.wait_until_archived().await?;
+    run(&stack, "restore orders --table app.orders --into restored_one").await?;
+    assert_eq!(
+        select(&stack, &primary, "COUNT(*) FROM restored_one.orders").await?,
+        "4"
+    );
+    assert_refused(
+        &stack,
+        &[],
+        "IMPORT TABLESPACE has given to app.arrived; restore from a later backup, or accept",
+    )
+    .await?;
+    let extraction = stack.extract(&["--accept-damaged", "app.arrived"]).await?;
+    assert!(extraction.succeeded, "{}", extraction.stderr);
+    Ok(stack.down().await?)
+}
