@@ -14,7 +14,6 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::{copy_transactions, is_about_accounts};
 use bloodraven_mysql::keyring::LogFile;
 use bloodraven_mysql_admin::table::Table;
-use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -22,7 +21,6 @@ use tokio::time::Instant;
 
 use crate::progress::Progress;
 use crate::scratch::check::Scope;
-use crate::scratch::imported::Imported;
 use crate::scratch::keyring::ScratchKeyring;
 use crate::scratch::{Scratch, federated};
 use crate::sql::{self, is_among};
@@ -39,9 +37,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCOUNT_ERRORS: [u32; 9] = [1133, 1141, 1147, 1269, 1396, 1403, 1410, 3523, 3530];
 /// The errors of an account statement that names a plugin, or a component's privilege, which the scratch server lacks.
 const EXTENSION_ERRORS: [u32; 2] = [1524, 3619];
-
-/// MySQL cannot limit this to some tables, and a filter would also skip their DDL.
-const TOLERATE_MISSING_ROWS: &str = "SET GLOBAL replica_exec_mode = IDEMPOTENT";
 
 /// The last row is that of the worker that has failed first. The workers with later transactions report error 3030.
 const APPLIER: &str = "SELECT c.service_state AS state, c.last_error_message AS reader_error, w.last_error_number AS code, \
@@ -74,9 +69,12 @@ pub(crate) async fn replay(
     let has_substitutes = !replays.is_empty() && federated::detach(scratch).await?;
     let is_incomplete = !backup.incomplete_tables.is_empty();
     if is_incomplete {
-        scratch.session.query(TOLERATE_MISSING_ROWS).await?;
+        // MySQL cannot limit this to some tables, and a filter would also skip their DDL.
+        scratch
+            .session
+            .query("SET GLOBAL replica_exec_mode = IDEMPOTENT")
+            .await?;
     }
-    let mut imported = Imported::default();
     let (total, start) = (transaction_count(replays), scratch.executed().await?);
     progress.begin("Replaying", format!("0 of {total} transactions"));
     let mut remaining = replays;
@@ -96,43 +94,16 @@ pub(crate) async fn replay(
         };
         while !scratch.executed().await?.contains(&wanted) {
             load(scratch, bucket, batch).await?;
-            apply(scratch, &wanted, &mut imported, progress, &report).await?;
+            apply(scratch, &wanted, progress, &report).await?;
             scratch.session.query("STOP REPLICA; RESET REPLICA ALL").await?;
         }
         remaining = rest;
     }
-    let has_imports = !imported.is_empty();
-    if has_imports {
-        check_imported_rows(scratch, imported, scope, progress).await?;
-    }
-    if is_incomplete || has_imports {
+    if is_incomplete {
         check_skipped_rows(scratch, backup, scope, progress).await?;
     }
     if has_substitutes {
         federated::attach(scratch).await?;
-    }
-    Ok(())
-}
-
-/// Fails if a wanted table lacks the rows of an imported tablespace, unless that is accepted.
-async fn check_imported_rows(
-    scratch: &mut Scratch,
-    imported: Imported,
-    scope: &Scope,
-    progress: &Progress,
-) -> Result<()> {
-    let mut tables = imported.finish(&mut scratch.session).await?;
-    tables.retain(|table| scope.includes(table));
-    let problem = format!(
-        "the archive lacks the rows that IMPORT TABLESPACE has given to {}",
-        listed(&tables)
-    );
-    ensure!(
-        tables.iter().all(|table| is_among(table, &scope.accepted)),
-        "{problem}; restore from a later backup, or accept that with --accept-damaged"
-    );
-    if !tables.is_empty() {
-        progress.warn(problem);
     }
     Ok(())
 }
@@ -217,13 +188,7 @@ async fn load(scratch: &mut Scratch, bucket: &Bucket, batch: &[Replay]) -> Resul
 
 /// Returns early after a skipped transaction. A channel cannot resume after an error, because the server would compare
 /// positions, which repeat in these relay logs.
-async fn apply(
-    scratch: &mut Scratch,
-    wanted: &GtidSet,
-    imported: &mut Imported,
-    progress: &Progress,
-    report: impl Fn(&GtidSet),
-) -> Result<()> {
+async fn apply(scratch: &mut Scratch, wanted: &GtidSet, progress: &Progress, report: impl Fn(&GtidSet)) -> Result<()> {
     scratch
         .session
         .query("START REPLICA SQL_THREAD FOR CHANNEL 'restore'")
@@ -256,13 +221,6 @@ async fn apply(
         } else if applier.get::<String>("state")? == "OFF" {
             // The statement may have a password hash.
             let error: String = applier.get("error")?;
-            if imported
-                .substitute(scratch, &ApplierError::parse(code.into(), &error))
-                .await?
-            {
-                scratch.session.query(TOLERATE_MISSING_ROWS).await?;
-                return skip(scratch, &gtid).await;
-            }
             let (error, statement) = error.split_once(" Query: '").unwrap_or((&error, ""));
             let reason = if ACCOUNT_ERRORS.contains(&code) {
                 "was set up without binary logging"

@@ -3,7 +3,6 @@
 pub(crate) mod check;
 pub(crate) mod disk;
 pub(crate) mod federated;
-pub(crate) mod imported;
 pub(crate) mod keyring;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,9 @@
-//! Restores of tables that were renamed, moved between servers, or created without InnoDB's checks.
+//! Restores of tables that were renamed, lost their tablespace, or were created without InnoDB's checks.
 
 use bloodraven_stack::Storage;
 use bloodraven_types::backup::RestoreRequest;
 
-use super::checks::{assert_refused, commit, start};
+use super::checks::{commit, start};
 use super::in_place::{assert_warns, restore, select};
 use super::tables::read_script;
 use crate::fleet::fixture::*;
@@ -64,46 +64,23 @@ async fn taken_names_and_wide_rows_are_restored() -> TestResult {
     Ok(stack.down().await?)
 }
 
-/// A discarded tablespace stops no restore. The rows of an imported one are named as missing, also under the table's later name.
+/// A discarded tablespace stops no restore, with or without the option that accepts a damaged table.
 #[tokio::test(flavor = "multi_thread")]
-async fn moved_tablespaces_do_not_stop_a_restore() -> TestResult {
+async fn a_discarded_tablespace_stops_no_restore() -> TestResult {
     let stack = start(options("tablespaces").with_backup(Storage::Directory)).await?;
-    let root = async |statements: &str| as_root(&stack, IAD, &[&format!("USE app; {statements}")]).await;
-    root("CREATE TABLE incoming (id INT PRIMARY KEY) COMMENT 'own'; INSERT INTO incoming VALUES (1), (2)").await?;
-    let file = |site| TestResult::Ok(stack.lab().site(site)?.data_dir.join("app/incoming.ibd"));
-    let mut exporter = stack.lab().mysql(IAD).await?;
-    mysql_async::prelude::Queryable::query_drop(&mut exporter, "FLUSH TABLES app.incoming FOR EXPORT").await?;
-    let exported = std::fs::read(file(IAD)?)?;
-    exporter.disconnect().await?;
-    root("ALTER TABLE incoming DISCARD TABLESPACE").await?;
+    let discard = "USE app; CREATE TABLE incoming (id INT PRIMARY KEY); INSERT INTO incoming VALUES (1), (2); \
+                   ALTER TABLE incoming DISCARD TABLESPACE";
+    as_root(&stack, IAD, &[discard]).await?;
     insert(&stack, IAD, 3).await?;
+    stack.wait_until_archived().await?;
+    run(&stack, "restore orders --table app.orders --into restored_one").await?;
+    assert_eq!(select(&stack, IAD, "COUNT(*) FROM restored_one.orders").await?, "3");
+    let extraction = stack.extract(&["--accept-damaged", "app.incoming"]).await?;
+    assert!(extraction.succeeded, "{}", extraction.stderr);
     let restored = restore(&stack, RestoreRequest::default()).await?;
     assert_warns(
         &restored,
         "app.incoming has no rows, because its tablespace was discarded",
     );
-
-    for site in [IAD, PDX, ORD] {
-        std::fs::write(file(site)?, &exported)?;
-    }
-    let primary = stack.wait_until_settled().await?;
-    stack.wait_until_archived().await?;
-    let later = "USE app; ALTER TABLE incoming IMPORT TABLESPACE; RENAME TABLE incoming TO arrived; DELETE FROM arrived WHERE id = 1";
-    as_root(&stack, &primary, &[later]).await?;
-    insert(&stack, &primary, 1).await?;
-    stack.wait_until_archived().await?;
-    run(&stack, "restore orders --table app.orders --into restored_one").await?;
-    assert_eq!(
-        select(&stack, &primary, "COUNT(*) FROM restored_one.orders").await?,
-        "4"
-    );
-    assert_refused(
-        &stack,
-        &[],
-        "IMPORT TABLESPACE has given to app.arrived; restore from a later backup, or accept",
-    )
-    .await?;
-    let extraction = stack.extract(&["--accept-damaged", "app.arrived"]).await?;
-    assert!(extraction.succeeded, "{}", extraction.stderr);
     Ok(stack.down().await?)
 }
