@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use clap::{Arg, Command, CommandFactory};
 
-use crate::api::Server;
-use crate::args::{Arguments, Cluster};
-use crate::exit;
+use crate::args::Arguments;
+use crate::cluster::api::ApiServer;
+use crate::cluster::kubeconfig::Cluster;
+use crate::output::exit;
 
 /// The executable name that kubectl runs for completion.
 const COMPLETION_BINARY: &str = "kubectl_complete-bloodraven";
@@ -75,7 +76,7 @@ pub(crate) async fn run(words: &[String]) -> u8 {
 
 /// Reads the names of groups, or of the sites of one.
 async fn fetch_names(cluster: &Cluster, wanted: &Completion) -> anyhow::Result<Vec<String>> {
-    let server = Server::connect(cluster).await?;
+    let server = ApiServer::connect(cluster).await?;
     if let Completion::Site(group) = wanted {
         let sites = server.group(group).await?.spec.sites;
         return Ok(sites.iter().map(|site| site.name.to_string()).collect());

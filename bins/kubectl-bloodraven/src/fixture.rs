@@ -4,7 +4,7 @@ use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
 use bloodraven_types::{Group, Timestamp};
 use serde_json::{Value, json};
 
-use crate::render::GroupSnapshot;
+use crate::cluster::snapshot::GroupSnapshot;
 
 /// The run ID in every fixture.
 pub(crate) const RUN: &str = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10";
@@ -234,6 +234,6 @@ impl Fixture {
 
     /// The group, parsed for rendering.
     pub(crate) fn snapshot(&self) -> GroupSnapshot {
-        crate::api::parse_snapshot(self.value()).unwrap()
+        crate::cluster::api::parse_snapshot(self.value()).unwrap()
     }
 }

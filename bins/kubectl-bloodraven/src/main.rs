@@ -2,77 +2,41 @@
 //! commands that are given an administrator's credentials also connect to the MySQL servers.
 //!
 //! ```text
-//! status ─► read ─► render(group, now)
-//! claim, hold ─► read ─► validate ─► conditional write ─► read again to detect a race
-//! promote ─► read ─► validate ─► conditional annotation ─► watch ─► follow ─► exit code by outcome
+//! console ─► commands ─► operations ─► servers ─► output ─► cluster
 //! ```
+//!
+//! A module may use those to its right.
 
 #[macro_use]
-mod terminal;
+mod output;
 
-mod absent;
-mod api;
 mod args;
-mod backup;
-mod cancel;
-mod choose;
-mod claim;
 mod clock;
+mod cluster;
+mod commands;
 mod complete;
-mod deployment;
-mod doctor;
-mod dry_run;
-mod ending;
-mod errant;
-mod exit;
-mod explain;
-mod exposure;
-mod external_dns;
-mod failure;
-mod feed;
-mod follow;
-mod hold;
-mod kubeconfig;
-mod leases;
-mod liveness;
-mod pods;
-mod prepare;
-mod presync;
-mod promote;
-mod reclone;
-mod render;
-mod request;
-mod retire;
-mod rollout;
-mod runbook;
-mod runs;
-mod schedule;
+mod console;
+mod operations;
 mod servers;
-mod site_work;
-mod sql;
-mod standby;
-mod status;
-mod ui;
-mod verdict;
-mod verify;
-mod watch;
+mod values;
 
-#[cfg(test)]
-mod api_server;
-#[cfg(test)]
-mod claims_tests;
 #[cfg(test)]
 mod fixture;
-#[cfg(test)]
-mod tests;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
-use api::Server;
-use args::{Arguments, Verb};
-use servers::download::{COPY_FLAG, copy_to_stdout};
+use crate::args::{Arguments, Verb};
+use crate::cluster::api::ApiServer;
+use crate::cluster::failure;
+use crate::commands::{
+    ack_hold, backup, cancel, check_source, choose, claim, cutover, doctor, errant, explain, hold, pause, prepare,
+    presync, promote, reclone, retire, rollout, runbook, runs, seed, sql, status, verify,
+};
+use crate::operations::site_change;
+use crate::output::{exit, terminal};
+use crate::servers::download::{COPY_FLAG, copy_to_stdout};
 
 fn main() -> ExitCode {
     // A panic in a background task must end the command too. A contained panic becomes its connection's error.
@@ -131,7 +95,7 @@ async fn run(arguments: &Arguments) -> anyhow::Result<u8> {
     if let Some(done) = run_without_server(arguments).await {
         return done;
     }
-    let server = Server::connect(&arguments.cluster).await?;
+    let server = ApiServer::connect(&arguments.cluster).await?;
     let done = dispatch(&server, arguments).await;
     done.map_err(|error| failure::explain_api_error(error, server.address()))
 }
@@ -141,7 +105,7 @@ async fn run_without_server(arguments: &Arguments) -> Option<anyhow::Result<u8>>
     if let Verb::Runs(options) = &arguments.verb {
         Some(runs::run(&arguments.cluster, options).await)
     } else if let Verb::CheckSource(options) = &arguments.verb {
-        Some(Box::pin(standby::check_source::run(options)).await)
+        Some(Box::pin(check_source::run(options)).await)
     } else if let Verb::Runbook(options) = &arguments.verb {
         Some(Ok(runbook::run(options)))
     } else if matches!(arguments.verb, Verb::Version) {
@@ -156,10 +120,10 @@ async fn run_without_server(arguments: &Arguments) -> Option<anyhow::Result<u8>>
     }
 }
 
-async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> {
+async fn dispatch(server: &ApiServer, arguments: &Arguments) -> anyhow::Result<u8> {
     match &arguments.verb {
-        Verb::Ui(options) => ui::run(server, &arguments.cluster, options).await,
-        Verb::Status(options) if options.watch => watch::run(server, options).await,
+        Verb::Ui(options) => console::run(server, &arguments.cluster, options).await,
+        Verb::Status(options) if options.watch => status::watch::run(server, options).await,
         Verb::Status(options) => status::run(server, options).await,
         Verb::Promote(options) => promote::run(server, options).await,
         Verb::Rollout(options) => rollout::run(server, options).await,
@@ -168,24 +132,24 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Runs(_) | Verb::CheckSource(_) | Verb::Runbook(_) | Verb::Version | Verb::Failover { .. } => {
             anyhow::bail!("the command does not use the API server")
         }
-        Verb::AckPlannedFailoverHold(options) => hold::run(server, options).await,
+        Verb::AckPlannedFailoverHold(options) => ack_hold::run(server, options).await,
         Verb::Choose(options) => choose::run(server, options).await,
         Verb::Reclone(options) => reclone::run(server, options).await,
-        Verb::Pause(options) => site_work::run(server, options, site_work::pause).await,
-        Verb::Resume(options) => site_work::run(server, options, site_work::resume).await,
-        Verb::AcceptData(options) => site_work::run(server, options, site_work::accept_data).await,
+        Verb::Pause(options) => pause::run(server, options, site_change::pause).await,
+        Verb::Resume(options) => pause::run(server, options, site_change::resume).await,
+        Verb::AcceptData(options) => pause::run(server, options, site_change::accept_data).await,
         Verb::Claim(options) => claim::claim(server, options).await,
         Verb::Release(options) => claim::release(server, options).await,
-        Verb::Hold(options) => deployment::hold(server, options).await,
-        Verb::Unhold(options) => deployment::unhold(server, options).await,
-        Verb::RevokeHold(options) => deployment::revoke(server, options).await,
-        Verb::Stability(options) => deployment::show_stability(server, options).await,
+        Verb::Hold(options) => hold::hold(server, options).await,
+        Verb::Unhold(options) => hold::unhold(server, options).await,
+        Verb::RevokeHold(options) => hold::revoke(server, options).await,
+        Verb::Stability(options) => hold::show_stability(server, options).await,
         Verb::Prepare(options) => prepare::run(server, options).await,
         Verb::Verify(options) => verify::run(server, options).await,
         Verb::Backup(options) => backup::backup(server, options).await,
-        Verb::Restore(options) => backup::restore(server, options).await,
-        Verb::Seed(options) => standby::seed::run(server, options).await,
-        Verb::Cutover(options) => Box::pin(standby::cutover::run(server, &arguments.cluster, options)).await,
+        Verb::Restore(options) => backup::restore::restore(server, options).await,
+        Verb::Seed(options) => seed::run(server, options).await,
+        Verb::Cutover(options) => Box::pin(cutover::run(server, &arguments.cluster, options)).await,
         Verb::Errant(options) => errant::run(server, options).await,
         Verb::Sql(options) => sql::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,

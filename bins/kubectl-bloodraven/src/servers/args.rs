@@ -1,32 +1,17 @@
-//! Arguments of `prepare`, `doctor` and `sql`: MySQL connection options and the group's accounts.
+//! The arguments that several commands share: MySQL connection options and the group's accounts.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bloodraven_mysql::ClientTls;
 use bloodraven_prerequisites::Role;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use clap::{ArgGroup, Args, ValueEnum};
 
-use crate::args::{Output, parse_duration, parse_group, parse_namespace};
+use crate::values::parse_namespace;
 
-/// `prepare`.
+/// The sidecars' certificates.
 #[derive(Debug, Args)]
-pub(crate) struct Prepare {
-    /// Name of the group.
-    #[arg(value_parser = parse_group)]
-    pub(crate) group: String,
-    #[command(flatten)]
-    pub(crate) access: Access,
-    #[command(flatten)]
-    pub(crate) accounts: Accounts,
-    /// The primary site, if it cannot be determined from the servers.
-    #[arg(long, value_name = "SITE")]
-    pub(crate) primary: Option<String>,
-    /// How long to watch for statements that violate GTID consistency before enforcing it. Use a full day if you have
-    /// nightly jobs.
-    #[arg(long, value_parser = parse_duration, default_value = "30s", value_name = "DURATION")]
-    pub(crate) watch: Duration,
+pub(crate) struct Issuing {
     /// How to issue the certificates with which sidecars authenticate each other and the controllers.
     #[arg(long, value_enum, default_value = "secrets", value_name = "HOW")]
     pub(crate) certificates: Certificates,
@@ -35,14 +20,6 @@ pub(crate) struct Prepare {
     /// bloodraven-sidecar-authority is created in the group's namespace.
     #[arg(long, value_name = "[NAMESPACE/]SECRET", value_parser = parse_secret_name)]
     pub(crate) authority: Option<String>,
-    #[command(flatten)]
-    pub(crate) replication: Replication,
-    /// Print the statements and objects, without passwords and keys, and change nothing.
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Do not ask for confirmation.
-    #[arg(long, short)]
-    pub(crate) yes: bool,
 }
 
 /// How sidecar certificates are issued.
@@ -54,44 +31,6 @@ pub(crate) enum Certificates {
     CertManager,
     /// Do not manage certificates.
     None,
-}
-
-/// `doctor`.
-#[derive(Debug, Args)]
-pub(crate) struct Doctor {
-    /// Name of the group.
-    #[arg(value_parser = parse_group)]
-    pub(crate) group: String,
-    #[command(flatten)]
-    pub(crate) access: Access,
-    #[command(flatten)]
-    pub(crate) accounts: Accounts,
-    /// Connect to a standby's source at this address, if this machine does not reach it at the one in the spec.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) source_address: Option<String>,
-    /// Output format.
-    #[arg(long, short, value_enum, default_value = "table")]
-    pub(crate) output: Output,
-}
-
-/// `sql`.
-#[derive(Debug, Args)]
-#[command(mut_group("login", |login| login.required(true)))]
-pub(crate) struct Sql {
-    /// Name of the group.
-    #[arg(value_parser = parse_group)]
-    pub(crate) group: String,
-    /// A file of SQL statements, or a directory whose files are applied in the order of their names. Repeat for more.
-    #[arg(long, value_name = "PATH", required = true)]
-    pub(crate) file: Vec<PathBuf>,
-    /// Forward a port to the primary's pod even if its address is reachable, for an account such as root@127.0.0.1.
-    #[arg(long, conflicts_with = "address")]
-    pub(crate) port_forward: bool,
-    /// Maximum time to wait for a primary and to apply all statements.
-    #[arg(long, value_parser = parse_duration, default_value = "10m")]
-    pub(crate) timeout: Duration,
-    #[command(flatten)]
-    pub(crate) access: Access,
 }
 
 /// The administrator's connection to the MySQL servers.

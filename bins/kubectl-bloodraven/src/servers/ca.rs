@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use super::certificate_secrets::{SecretLocation, entry};
 use super::trust::TrustedCas;
-use crate::api::Server;
+use crate::cluster::api::ApiServer;
 
 /// The name of the CA Secret and of the cert-manager Issuer that uses it. Matches the Helm chart.
 pub(super) const CA_NAME: &str = "bloodraven-sidecar-authority";
@@ -21,7 +21,7 @@ pub(super) fn own_controllers_secret(group: &Group) -> Option<&str> {
 
 /// Finds the signing CA. Installed controllers already have one and would reject certificates from any other.
 pub(super) async fn find_signing_ca(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     named: Option<&str>,
 ) -> anyhow::Result<SecretLocation> {
@@ -74,7 +74,7 @@ pub(super) async fn find_signing_ca(
 /// Finds the CA that the running controllers trust. A Secret with the default name may hold a different CA, because the
 /// chart leaves it behind when a release is uninstalled.
 async fn find_trusted_ca(
-    server: &Server,
+    server: &ApiServer,
     trust: &TrustedCas,
     here: SecretLocation,
     there: SecretLocation,
@@ -125,7 +125,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api_server::{api_server, error_response};
+    use crate::cluster::mock::{api_server, error_response};
     use crate::fixture::Fixture;
 
     const LIST_ALL_LEASES: &str = "GET /apis/coordination.k8s.io/v1/leases";

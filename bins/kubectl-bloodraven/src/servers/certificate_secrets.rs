@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::ListParams;
 
-use crate::api::Server;
-use crate::pods::{self, Pod};
+use crate::cluster::api::ApiServer;
+use crate::cluster::pods::{self, Pod};
 
 /// The location of a certificate Secret, and the Secret if it exists.
 pub(crate) struct SecretLocation {
@@ -16,7 +16,7 @@ pub(crate) struct SecretLocation {
 }
 
 impl SecretLocation {
-    pub(crate) async fn read(server: &Server, namespace: &str, name: &str) -> anyhow::Result<Self> {
+    pub(crate) async fn read(server: &ApiServer, namespace: &str, name: &str) -> anyhow::Result<Self> {
         let api: Api<Secret> = Api::namespaced(server.client(), namespace);
         let stored = api.get_opt(name).await;
         Ok(Self {
@@ -32,7 +32,7 @@ impl SecretLocation {
 
     /// Whether a site's sidecar gets its certificate elsewhere: it runs without this Secret, or has one from the
     /// `mysql-group` chart.
-    pub(super) async fn has_external_certificate(&self, server: &Server, runs: bool) -> anyhow::Result<bool> {
+    pub(super) async fn has_external_certificate(&self, server: &ApiServer, runs: bool) -> anyhow::Result<bool> {
         if self.stored.is_some() {
             return Ok(false);
         }
@@ -45,7 +45,7 @@ impl SecretLocation {
 
     /// Whether a pod mounts the Secret. Such a pod keeps running for a while after the Secret is deleted to be
     /// recreated.
-    async fn is_mounted(&self, server: &Server) -> bool {
+    async fn is_mounted(&self, server: &ApiServer) -> bool {
         let found = pods::list(server, &self.namespace, &ListParams::default()).await;
         let mut secrets = found.iter().flatten().flat_map(Pod::secrets);
         secrets.any(|name| name == self.name)
@@ -63,7 +63,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::api_server;
+    use crate::cluster::mock::api_server;
 
     const PODS: &str = "GET /api/v1/namespaces/shop/pods";
     const OF_CHART: &str = "GET /api/v1/namespaces/shop/secrets/mysql-orders-iad-sidecar";

@@ -18,12 +18,12 @@ use kube::core::GroupVersionKind;
 use serde_json::{Value, json};
 
 use self::signing::{Certified, Issue, Made, Order, Outcome, Wanted, issue_certificates};
-use super::args::{Certificates, Prepare};
+use super::args::{Certificates, Issuing};
 use super::ca::{find_signing_ca, own_controllers_secret};
 use super::certificate_secrets::{SecretLocation, entry};
 use super::connections::Sites;
-use crate::api::Server;
 use crate::clock;
+use crate::cluster::api::ApiServer;
 
 /// The controllers' Secret, which the chart accepts as `certificates.existingSecret`.
 const CONTROLLERS_SECRET: &str = "bloodraven-controllers";
@@ -51,7 +51,7 @@ struct Object {
 
 /// Plans the certificates that are missing or expire soon. An error becomes a note, so that it does not block the rest
 /// of `prepare`.
-pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, sites: &Sites) -> CertificatePlan {
+pub(crate) async fn plan(server: &ApiServer, group: &Group, options: &Issuing, sites: &Sites) -> CertificatePlan {
     if !group.spec.write_lease.enabled || options.certificates == Certificates::None {
         return CertificatePlan::default();
     }
@@ -63,7 +63,12 @@ pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, site
         })
 }
 
-async fn try_plan(server: &Server, group: &Group, options: &Prepare, sites: &Sites) -> anyhow::Result<CertificatePlan> {
+async fn try_plan(
+    server: &ApiServer,
+    group: &Group,
+    options: &Issuing,
+    sites: &Sites,
+) -> anyhow::Result<CertificatePlan> {
     let wanted = required_certificates(server, group, sites).await?;
     if wanted.is_empty() {
         return Ok(CertificatePlan::default());
@@ -139,7 +144,7 @@ fn certificate_request(name: &str, place: &SecretLocation) -> Wanted {
 
 /// The cert-manager objects that do not exist yet.
 async fn missing_cert_manager_objects(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     authority: &SecretLocation,
     all: &[(String, SecretLocation)],
@@ -161,7 +166,7 @@ async fn missing_cert_manager_objects(
 
 /// The certificate name and the Secret of each sidecar whose certificate the plugin manages.
 async fn required_certificates(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     sites: &Sites,
 ) -> anyhow::Result<Vec<(String, SecretLocation)>> {
@@ -294,7 +299,7 @@ impl CertificatePlan {
     /// Writes the objects and returns whether all were written. A failure is not an error, so that a user who may not
     /// write Secrets can still prepare the servers. Stops at the first failure, because that object may be the CA of
     /// the rest.
-    pub(crate) async fn apply(&self, server: &Server) -> bool {
+    pub(crate) async fn apply(&self, server: &ApiServer) -> bool {
         for object in &self.objects {
             let title = object.title();
             if let Err(error) = object.write(server).await {
@@ -347,7 +352,7 @@ impl Object {
         content
     }
 
-    fn api(&self, server: &Server) -> Api<DynamicObject> {
+    fn api(&self, server: &ApiServer) -> Api<DynamicObject> {
         let types = TypeMeta {
             api_version: self.text("/apiVersion").to_owned(),
             kind: self.text("/kind").to_owned(),
@@ -359,7 +364,7 @@ impl Object {
         Api::namespaced_with(server.client(), self.text("/metadata/namespace"), &resource)
     }
 
-    async fn exists(&self, server: &Server) -> anyhow::Result<bool> {
+    async fn exists(&self, server: &ApiServer) -> anyhow::Result<bool> {
         let found = self.api(server).get_opt(self.text("/metadata/name")).await;
         Ok(found.with_context(|| format!("reading {}", self.title()))?.is_some())
     }
@@ -370,7 +375,7 @@ impl Object {
         json!({ "metadata": { "resourceVersion": replaces_version }, "stringData": self.content.pointer("/stringData") })
     }
 
-    async fn write(&self, server: &Server) -> anyhow::Result<()> {
+    async fn write(&self, server: &ApiServer) -> anyhow::Result<()> {
         let (api, manager) = (self.api(server), Some(MANAGED_BY_LABEL.1.to_owned()));
         let written = match &self.replaces_version {
             None => {

@@ -17,7 +17,7 @@ use super::args::Access;
 use super::client::{Client, Refusal, Target};
 use super::passwords::{Administrator, Credentials, KnownAccounts};
 use super::route::{Route, open_routes};
-use crate::api::Server;
+use crate::cluster::api::ApiServer;
 
 /// `ER_ACCESS_DENIED_ERROR`.
 const ACCESS_DENIED: u16 = 1045;
@@ -44,7 +44,7 @@ pub(crate) struct Sites {
 
 /// Connects to each site and reads its facts.
 pub(crate) async fn connect_to_sites(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
     login: &Administrator,
@@ -198,7 +198,9 @@ mod tests {
         };
         let group = crate::fixture::Fixture::idle().group();
         let site = &group.spec.sites[0];
-        let target = target(site, &Route::direct("127.0.0.1", 40_000), &login);
+        let mut route = Route::direct("127.0.0.1", 40_000);
+        route.tls = Ok(ClientTls::default());
+        let target = target(site, &route, &login);
         assert_eq!(
             (target.address.host.as_str(), target.address.port),
             ("127.0.0.1", 40_000)

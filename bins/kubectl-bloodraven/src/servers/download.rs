@@ -13,8 +13,8 @@ use kube::api::{AttachParams, ListParams};
 use tempfile::NamedTempFile;
 
 use super::locate::locate_server;
-use crate::api::Server;
-use crate::pods;
+use crate::cluster::api::ApiServer;
+use crate::cluster::pods;
 
 /// With this flag and a path, the plugin copies that file to its output. The sidecar's image has the plugin but no `cat`.
 pub(crate) const COPY_FLAG: &str = "--copy-to-stdout";
@@ -27,7 +27,7 @@ pub(crate) fn copy_to_stdout(path: &Path) -> io::Result<()> {
 
 /// Returns a local copy that only the user can read.
 pub(crate) async fn download(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     site: &SiteSpec,
     path: &str,

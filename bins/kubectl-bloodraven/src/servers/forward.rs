@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::locate::PodPort;
-use crate::api::Server;
-use crate::failure::root_cause;
+use crate::cluster::api::ApiServer;
+use crate::cluster::failure::root_cause;
 
 /// `403 Forbidden`.
 const FORBIDDEN: u16 = 403;
@@ -32,7 +32,7 @@ pub(super) struct Forward {
 
 impl Forward {
     /// Starts to listen. The API server is contacted when a client connects.
-    pub(super) async fn listen(server: &Server, remote: PodPort) -> anyhow::Result<Self> {
+    pub(super) async fn listen(server: &ApiServer, remote: PodPort) -> anyhow::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.context("listening on 127.0.0.1")?;
         let (failures, last_failure) = watch::channel(None);
@@ -114,7 +114,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
-    use crate::api_server::{api_server, error_response};
+    use crate::cluster::mock::{api_server, error_response};
 
     /// The listener is on loopback, and a denied request names the permission by the time the connection closes.
     #[tokio::test]

@@ -10,9 +10,9 @@ use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
 
-use crate::api::Server;
-use crate::failure::root_cause;
-use crate::pods::{self, Pod, items};
+use crate::cluster::api::ApiServer;
+use crate::cluster::failure::root_cause;
+use crate::cluster::pods::{self, Pod, items};
 
 /// The default cluster domain.
 const DEFAULT_DOMAIN: &str = "cluster.local";
@@ -45,7 +45,11 @@ enum ClusterAddress<'a> {
 }
 
 /// Finds the pod and port of a site's MySQL server. `None` if the host is not an address in this cluster.
-pub(super) async fn locate_server(server: &Server, group: &Group, site: &SiteSpec) -> anyhow::Result<Option<PodPort>> {
+pub(super) async fn locate_server(
+    server: &ApiServer,
+    group: &Group,
+    site: &SiteSpec,
+) -> anyhow::Result<Option<PodPort>> {
     let host = normalize_host(&site.host);
     for address in parse_host(group, &host) {
         let found = match address {
@@ -71,7 +75,7 @@ pub(super) async fn locate_server(server: &Server, group: &Group, site: &SiteSpe
 
 /// Finds the Service that a site's host names. `None` if the host is not the name of a Service in this cluster.
 pub(super) async fn find_service(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Option<DynamicObject>, kube::Error> {
@@ -138,17 +142,17 @@ fn parse_dashed_ip(label: &str) -> Option<IpAddr> {
         .find_map(|separator| label.replace('-', separator).parse().ok())
 }
 
-fn services(server: &Server, namespace: &str) -> Api<DynamicObject> {
+fn services(server: &ApiServer, namespace: &str) -> Api<DynamicObject> {
     Api::namespaced_with(server.client(), namespace, &ApiResource::erase::<v1::Service>(&()))
 }
 
-async fn list_running_pods(server: &Server, namespace: &str, params: &ListParams) -> anyhow::Result<Vec<Pod>> {
+async fn list_running_pods(server: &ApiServer, namespace: &str, params: &ListParams) -> anyhow::Result<Vec<Pod>> {
     let listed = pods::list(server, namespace, params).await;
     let listed = listed.map_err(|error| anyhow!("listing the pods in {namespace}: {}", root_cause(&error)))?;
     Ok(listed.into_iter().filter(Pod::is_running).collect())
 }
 
-async fn locate_ip(server: &Server, namespace: &str, address: IpAddr, port: u16) -> anyhow::Result<Option<PodPort>> {
+async fn locate_ip(server: &ApiServer, namespace: &str, address: IpAddr, port: u16) -> anyhow::Result<Option<PodPort>> {
     let mut pods = list_running_pods(server, namespace, &ListParams::default()).await?;
     // Pods on the host network share the node's address, so the declared port identifies the server among them.
     pods.retain(|pod| pod.has_ip(address) && (!pod.uses_host_network() || pod.declares_port(port)));
@@ -173,7 +177,7 @@ async fn locate_ip(server: &Server, namespace: &str, address: IpAddr, port: u16)
 /// Finds the only pod that a Service selects, or the one with `hostname`. `None` for a Service without a selector,
 /// such as an `ExternalName` Service, which points outside the cluster.
 async fn locate_behind_service(
-    server: &Server,
+    server: &ApiServer,
     service: &DynamicObject,
     hostname: Option<&str>,
     port: u16,
@@ -235,7 +239,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::{api_server, error_response};
+    use crate::cluster::mock::{api_server, error_response};
     use crate::fixture::Fixture;
 
     const PODS: &str = "GET /api/v1/namespaces/default/pods";

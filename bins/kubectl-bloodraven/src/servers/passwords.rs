@@ -14,7 +14,7 @@ use kube::{Api, ResourceExt as _};
 use secrecy::SecretString;
 
 use super::args::{Access, Accounts};
-use crate::api::Server;
+use crate::cluster::api::ApiServer;
 
 /// The fix for text in the wrong encoding.
 const ENCODING_HINT: &str = "save it as UTF-8 without a byte order mark";
@@ -68,7 +68,7 @@ fn list_destinations(group: &Group, access: &Access) -> String {
 /// Shows which servers will receive the administrator's password, and then reads it. Anyone who can edit the group
 /// chooses those servers. `None` if no administrator was specified.
 pub(crate) async fn administrator_credentials(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
 ) -> anyhow::Result<Option<Administrator>> {
@@ -91,7 +91,7 @@ pub(crate) async fn administrator_credentials(
     }))
 }
 
-async fn read_administrator(server: &Server, access: &Access) -> anyhow::Result<Option<Credentials>> {
+async fn read_administrator(server: &ApiServer, access: &Access) -> anyhow::Result<Option<Credentials>> {
     if let Some(name) = &access.secret {
         let (user, password) = read_secret_credentials(server, server.namespace(), name, None).await?;
         let user = user
@@ -107,7 +107,7 @@ async fn read_administrator(server: &Server, access: &Access) -> anyhow::Result<
 
 /// Resolves the group's accounts from the arguments, or else from `spec.credentials`.
 pub(crate) async fn resolve_accounts(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     accounts: &Accounts,
 ) -> anyhow::Result<KnownAccounts> {
@@ -159,7 +159,7 @@ pub(crate) async fn resolve_accounts(
 
 /// An account in the group's `spec.credentials`. As for the controllers, the Secret must be labelled for the group.
 async fn read_own_account(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     role: Role,
 ) -> anyhow::Result<Option<(Option<String>, SecretString)>> {
@@ -192,7 +192,7 @@ async fn read_own_account(
 
 /// `username` and `password` of a Secret.
 async fn read_secret_credentials(
-    server: &Server,
+    server: &ApiServer,
     namespace: &str,
     name: &str,
     role: Option<Role>,

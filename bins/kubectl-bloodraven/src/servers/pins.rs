@@ -23,8 +23,8 @@ use serde_json::json;
 
 use super::args::Access;
 use super::certificate_secrets::{SecretLocation, entry};
-use crate::api::Server;
-use crate::pods::site_pods;
+use crate::cluster::api::ApiServer;
+use crate::cluster::pods::site_pods;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The ways to do without a Secret or a pin.
@@ -33,7 +33,7 @@ const ALTERNATIVES: &str =
 
 /// The TLS settings for a site, which this machine reaches at `address`.
 pub(super) async fn choose_tls(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
     site: &SiteSpec,
@@ -64,7 +64,7 @@ fn verifying(mode: TlsMode, authority: String) -> ClientTls {
 }
 
 async fn find_or_pin(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
     site: &SiteSpec,
@@ -147,7 +147,7 @@ async fn find_or_pin(
 }
 
 /// Lets the replicas verify their source with the pinned CAs, once the pods of all sites have them.
-pub(crate) async fn enable_for_replicas(server: &Server, group: &Group) -> anyhow::Result<()> {
+pub(crate) async fn enable_for_replicas(server: &ApiServer, group: &Group) -> anyhow::Result<()> {
     let Some(name) = named_secret(group) else { return Ok(()) };
     let stored = SecretLocation::read(server, &group.key.namespace, name).await?.stored;
     if stored

@@ -10,15 +10,15 @@ use kube::api::ListParams;
 use serde_json::Value;
 
 use super::locate::find_service;
-use crate::api::Server;
-use crate::failure::root_cause;
-use crate::pods::{self, Pod};
+use crate::cluster::api::ApiServer;
+use crate::cluster::failure::root_cause;
+use crate::cluster::pods::{self, Pod};
 
 /// How long the sidecar's `/prestop` endpoint waits for the primary to move.
 const PRE_STOP_TIMEOUT_SECONDS: u64 = 60;
 
 /// Checks the MySQL pods, their `StatefulSet` objects and Services, and the semi-sync acknowledgements.
-pub(crate) async fn check_restarts(server: &Server, group: &Group) -> Vec<Finding> {
+pub(crate) async fn check_restarts(server: &ApiServer, group: &Group) -> Vec<Finding> {
     let mut found: Vec<Finding> = check_acknowledgers(group).into_iter().collect();
     // `doctor` already reports pods that it cannot list.
     let listed = pods::list(server, &group.key.namespace, &ListParams::default()).await;
@@ -104,7 +104,7 @@ fn report_rolling_update(group: &Group, name: &str) -> Finding {
 }
 
 /// A pod becomes ready only after the controllers have reached it, which they do through this Service.
-async fn check_service(server: &Server, group: &Group, site: &SiteSpec) -> Option<Finding> {
+async fn check_service(server: &ApiServer, group: &Group, site: &SiteSpec) -> Option<Finding> {
     let service = match find_service(server, group, site).await {
         Ok(service) => service?,
         Err(error) => {
@@ -155,7 +155,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::api_server;
+    use crate::cluster::mock::api_server;
     use crate::fixture::Fixture;
 
     /// A pod, `StatefulSet` and Service as in the examples have no finding, and each deviation has exactly one.

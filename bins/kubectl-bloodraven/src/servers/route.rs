@@ -16,7 +16,7 @@ use super::args::Access;
 use super::forward::Forward;
 use super::locate::{locate_server, normalize_host};
 use super::pins;
-use crate::api::Server;
+use crate::cluster::api::ApiServer;
 
 /// How long to try a site's own address before looking for its pod.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ impl Route {
         }
     }
 
-    async fn with_tls(mut self, server: &Server, group: &Group, access: &Access, site: &SiteSpec) -> Self {
+    async fn with_tls(mut self, server: &ApiServer, group: &Group, access: &Access, site: &SiteSpec) -> Self {
         self.tls = pins::choose_tls(server, group, access, site, &self.address(site)).await;
         self
     }
@@ -82,7 +82,7 @@ impl Route {
 
 /// Chooses the route to each site, and starts the port forwarding that is needed.
 pub(crate) async fn open_routes(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
 ) -> anyhow::Result<BTreeMap<SiteName, Route>> {
@@ -104,7 +104,7 @@ pub(crate) async fn open_routes(
 
 /// Chooses the route to one site.
 pub(crate) async fn open_route(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
     site: &SiteSpec,
@@ -115,7 +115,7 @@ pub(crate) async fn open_route(
 }
 
 async fn find_route(
-    server: &Server,
+    server: &ApiServer,
     group: &Group,
     access: &Access,
     site: &SiteSpec,
@@ -174,7 +174,7 @@ async fn needs_forwarding(site: &SiteSpec) -> bool {
 }
 
 /// Forwards a port to the site's pod. Without one, the route stays direct, because the host may just be slow.
-async fn forward_site(server: &Server, group: &Group, site: &SiteSpec) -> Route {
+async fn forward_site(server: &ApiServer, group: &Group, site: &SiteSpec) -> Route {
     let forward = match locate_server(server, group, site).await {
         Ok(Some(remote)) => Forward::listen(server, remote).await.map(Some),
         Ok(None) => Ok(None),
@@ -196,8 +196,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::{api_server, error_response};
     use crate::args::{Arguments, Verb};
+    use crate::cluster::mock::{api_server, error_response};
     use crate::fixture::Fixture;
 
     const SERVICE: &str = "GET /api/v1/namespaces/default/services/mysql-orders-iad-internal";

@@ -5,8 +5,8 @@ use kube::Api;
 use kube::api::ListParams;
 
 use super::certificate_secrets::{SecretLocation, entry};
-use crate::api::Server;
-use crate::pods;
+use crate::cluster::api::ApiServer;
+use crate::cluster::pods;
 
 /// The controller that talks to the sidecars, as named in its container name or command.
 const CONTROLLER_NAME: &str = "topology-manager";
@@ -23,7 +23,7 @@ pub(super) struct TrustedCas {
 
 impl TrustedCas {
     /// Inspects the controllers in a namespace. `None` if no pod is found or its Secrets cannot be read.
-    pub(super) async fn of_controllers(server: &Server, namespace: &str) -> Option<Self> {
+    pub(super) async fn of_controllers(server: &ApiServer, namespace: &str) -> Option<Self> {
         let pods = pods::list(server, namespace, &ListParams::default()).await.ok()?;
         // Skip terminating pods, which may belong to an installation that is being removed.
         let pod = pods
@@ -52,7 +52,7 @@ impl TrustedCas {
     }
 
     /// Searches the Secrets that are named like the chart's CA for one that is trusted.
-    pub(super) async fn find_ca_secret(&self, server: &Server, namespace: &str) -> Option<SecretLocation> {
+    pub(super) async fn find_ca_secret(&self, server: &ApiServer, namespace: &str) -> Option<SecretLocation> {
         let api: Api<Secret> = Api::namespaced(server.client(), namespace);
         let tls = ListParams::default().fields("type=kubernetes.io/tls");
         let found = api.list(&tls).await.ok()?.items.into_iter();

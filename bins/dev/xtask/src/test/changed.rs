@@ -102,7 +102,7 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
             "libs/archive/src",
             "libs/bucket/src",
             "bins/backup",
-            "bins/kubectl-bloodraven/src/backup",
+            "bins/kubectl-bloodraven/src/commands/backup",
         ],
     ),
     (
@@ -110,7 +110,13 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
         &[
             "libs/failover/src/standby",
             "libs/controllers/src/topology_manager/repair/standby",
-            "bins/kubectl-bloodraven/src/standby",
+            "bins/kubectl-bloodraven/src/commands/check_source",
+            "bins/kubectl-bloodraven/src/commands/cutover",
+            "bins/kubectl-bloodraven/src/commands/seed",
+            "bins/kubectl-bloodraven/src/servers/accounts",
+            "bins/kubectl-bloodraven/src/servers/differences",
+            "bins/kubectl-bloodraven/src/servers/dump",
+            "bins/kubectl-bloodraven/src/servers/source",
         ],
     ),
     (

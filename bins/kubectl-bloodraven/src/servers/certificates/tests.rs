@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::*;
-use crate::api_server::{api_server, error_response};
+use crate::cluster::mock::{api_server, error_response};
 use crate::servers::ca::CA_NAME;
 
 fn secret_location(stored: Option<Secret>) -> SecretLocation {

@@ -115,6 +115,7 @@ impl Replica {
             Read::Executed => evidence.executed = Some((view.server_uuid, view.executed)),
             Read::Settings => evidence.settings = Some(vec![self.settings.clone()]),
             Read::IsReceiverPaused => evidence.is_receiver_paused = Some(self.settings.is_receiver_paused),
+            Read::ApplierError => evidence.applier_error = Some(None),
             Read::TlsNote => evidence.tls_note = Some(None),
             Read::SemiSync => {
                 let replica = Some(SemiSyncReplica {

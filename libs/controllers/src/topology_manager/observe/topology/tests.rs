@@ -219,6 +219,7 @@ fn ongoing_conditions_are_reported() {
         "InFlight(\"emergency\", false)",
         "Held(false)",
         "Standby(false, None)",
+        "LateWrites(0)",
     ];
     assert_eq!(taken(), idle);
     let mut group = world.advance_to_phase(Phase::Promoting);

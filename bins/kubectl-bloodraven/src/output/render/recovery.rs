@@ -1,0 +1,84 @@
+//! Renders sites that are not replicating from the primary, with the next step for each.
+
+use bloodraven_failover::restore::deferred;
+use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::text::counted;
+use bloodraven_types::{Group, Timestamp, plugin};
+
+use super::formatting::{ago, or_placeholder};
+use super::report::Report;
+
+/// Renders a block for each site that is not replicating, and one for the latest reclone. Empty if there are none.
+pub(crate) fn recovery(group: &Group, now: Timestamp) -> Report {
+    let mut text = Report::default();
+    for site in &group.status.sites {
+        let (state, (why, next)) = match (site.recovery_state, site.source_convergence_reason) {
+            (Some(state), _) => (state.to_string(), explain_recovery_state(group, site, state)),
+            (None, Some(reason @ ConvergenceReason::MutationFailed)) => {
+                (reason.to_string(), explain_stopped_replication())
+            }
+            (None, _) => continue,
+        };
+        text.push_str(&format!("\nSite {} is not replicating\n", site.name));
+        let mut rows = vec![("State", state), ("Why", why)];
+        rows.extend(site.message.clone().map(|message| ("Detail", message)));
+        rows.push(("Next", next));
+        text.push_fields(2, rows);
+    }
+    if let Some(reclone) = group.status.reclone.as_deref() {
+        text.push_str(&format!("\nReclone of site {}\n", reclone.site));
+        let began = format!("{} ({})", reclone.start_time, ago(reclone.start_time, now));
+        let rows = [
+            ("Phase", reclone.phase.to_string()),
+            ("Donor", or_placeholder(reclone.donor.as_ref())),
+            ("Started", began),
+            ("Finished", or_placeholder(reclone.completion_time)),
+            ("Message", reclone.message.clone()),
+        ];
+        text.push_fields(2, rows);
+    }
+    text
+}
+
+/// The cause and next step for stopped replication. The caller adds the server's error as the detail.
+fn explain_stopped_replication() -> (String, String) {
+    (
+        "replication cannot be configured or has stopped with an error".to_owned(),
+        "fix the error on that server; replication restarts automatically".to_owned(),
+    )
+}
+
+fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState) -> (String, String) {
+    let of = &site.name;
+    match state {
+        RecoveryState::RecoveryInProgress => (
+            "the site is being configured as a replica of the primary".to_owned(),
+            "wait; no action needed".to_owned(),
+        ),
+        RecoveryState::RecoveryBlocked => {
+            let set = site.divergent_gtid.as_deref().unwrap_or_default();
+            let count = site.divergent_transaction_count.unwrap_or_default();
+            let prefix = crate::cluster::reclone::gtid_prefix(set);
+            (
+                format!(
+                    "the site has {count} that the primary does not have: {set}",
+                    count = counted(count, "errant transaction")
+                ),
+                format!(
+                    "save any data that you need from them, then run: {}",
+                    plugin!(group.key, "reclone", of, "--gtid-prefix", prefix)
+                ),
+            )
+        }
+        RecoveryState::NeedsReclone if deferred::awaits_reclone(group, &of.as_str().into()) => (
+            "the site lacks the restored data, because a reclone has failed".to_owned(),
+            "remove the cause that the reclone's message names; it is repeated while the group has a primary"
+                .to_owned(),
+        ),
+        RecoveryState::NeedsReclone => (
+            "the transactions that the site needs are no longer available from any other site".to_owned(),
+            plugin!(group.key, "reclone", of, "--cold"),
+        ),
+    }
+}
