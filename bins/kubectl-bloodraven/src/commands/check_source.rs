@@ -125,10 +125,10 @@ async fn examine(session: &mut Administrator, version: &str) -> anyhow::Result<(
         remedies.push(Remedy::Release(format!("{major}.{minor}")));
         group.set_version(version);
     }
-    let acceptable = |finding: Finding, name: &str| {
-        let fix = finding.fix.iter().map(|fix| format!("{fix}, or "));
-        let fix = format!("{}seed with {}", String::from_iter(fix), flags([name]));
-        finding.with_fix(fix)
+    // A fix may end with a statement to paste, so nothing is appended to it.
+    let acceptable = |mut finding: Finding, name: &str| {
+        finding.detail = format!("{} (seed accepts this with {})", finding.detail, flags([name]));
+        finding
     };
     let mut found = Vec::from_iter(survey.describe_writers());
     for Obstacle {

@@ -15,6 +15,7 @@ use super::differences::Difference;
 const PARSE_ERROR: u16 = 1064;
 const NO_SUCH_TABLE: u16 = 1146;
 const PLUGIN_NOT_LOADED: u16 = 1524;
+const ROLE_NOT_GRANTED: u16 = 3530;
 
 /// The statements that create each account. They contain password hashes, and must not be printed.
 #[derive(PartialEq, Eq)]
@@ -25,6 +26,8 @@ struct Definition {
     /// Without the default roles, which must exist first.
     create: String,
     default_roles: Option<String>,
+    /// Those of them that are granted. The server still shows a role that was revoked.
+    granted_default_roles: String,
     /// The hash of a retained password in hexadecimal, which no statement shows.
     second_password: String,
     grants: Vec<String>,
@@ -44,6 +47,7 @@ impl Definition {
         let mut create = shown.to_owned();
         Self {
             default_roles: roles.map(|(start, end)| create.drain(start..end).collect()),
+            granted_default_roles: account.text("granted_default_roles").to_owned(),
             create,
             second_password: account.text("second_password").to_owned(),
             grants,
@@ -74,8 +78,11 @@ impl Accounts {
              SELECT user, host, HEX(user_attributes->>'$.additional_password') AS second_password, \
              user = 'fence' OR user LIKE 'bloodraven|_%' ESCAPE '|' \
              OR user IN (SELECT to_user FROM mysql.role_edges WHERE from_user = 'bloodraven_kill') AS is_component, \
-             CONCAT(user, '@', host) = CURRENT_USER() AS is_current, authentication_string <> '' AS has_password \
-             FROM mysql.user WHERE user NOT IN ('mysql.sys', 'mysql.session', 'mysql.infoschema')";
+             CONCAT(user, '@', host) = CURRENT_USER() AS is_current, authentication_string <> '' AS has_password, \
+             (SELECT GROUP_CONCAT(QUOTE(default_role_user), '@', QUOTE(default_role_host) ORDER BY default_role_user, default_role_host) \
+              FROM mysql.default_roles d WHERE (d.user, d.host) = (u.user, u.host) AND (default_role_user, default_role_host, u.user, u.host) \
+              IN (SELECT from_user, from_host, to_user, to_host FROM mysql.role_edges)) AS granted_default_roles \
+             FROM mysql.user u WHERE user NOT IN ('mysql.sys', 'mysql.session', 'mysql.infoschema')";
         let mut accounts = BTreeMap::new();
         for account in query::rows(session, list).await? {
             let name = Account::new(account.text("user"), account.text("host"));
@@ -181,7 +188,15 @@ async fn write(
             errors.extend(give(head, grant, account.is_providers).await?);
         }
         if let Some(roles) = &account.default_roles {
-            let error = run(head, &format!("ALTER USER {name} {roles}")).await?;
+            let mut error = run(head, &format!("ALTER USER {name} {roles}")).await?;
+            if matches!(error, Some((ROLE_NOT_GRANTED, _))) {
+                let granted = Some(account.granted_default_roles.as_str()).filter(|roles| !roles.is_empty());
+                error = run(
+                    head,
+                    &format!("ALTER USER {name} DEFAULT ROLE {}", granted.unwrap_or("NONE")),
+                )
+                .await?;
+            }
             errors.extend(error.map(|(_, error)| format!("lacks its default roles: {error}")));
         }
         if !account.second_password.is_empty() {

@@ -54,10 +54,11 @@ impl MysqlSession {
         let statement = Statement::read_only(format!("{}; {OBSERVATION_QUERY}", try_lock_statement()))
             .with_display_text("SELECT GET_LOCK() and the server's state");
         self.may_hold_role_lock = true;
-        let result = self.run_and_observe(&statement, 1, self.ping_timeout()).await?;
+        let mut result = self.run_and_observe(&statement, 1, self.ping_timeout()).await?;
         let attempt = self.parse(&statement, parse_lock_attempt(&result.before))?;
         self.had_proxies = attempt.has_proxies;
         if attempt.is_taken {
+            self.read_applier_errors(&mut result.observation).await?;
             return Ok((RoleLockAcquired { killed_holder: None }, result.observation));
         }
         Ok((self.acquire_role_lock().await?, self.observe().await?))

@@ -54,19 +54,7 @@ impl DatabaseSession for MysqlSession {
             .read(statement, self.statement_timeout(), rows::parse_observation)
             .await?;
         self.seen_at = Some(Instant::now());
-        self.applier_error = None;
-        for channel in seen.channels.iter_mut().filter(|channel| channel.sql_error.is_some()) {
-            let statement = Statement::read_only(rows::WORKER_ERRORS_QUERY);
-            let parse = |answer: &ResultSets| rows::parse_worker_error(answer, &channel.name);
-            match self.read(statement, self.statement_timeout(), parse).await {
-                Ok(Some((error, description))) => {
-                    (self.applier_error, channel.sql_error) = (Some(error), Some(description))
-                }
-                // An account that may not read the workers' errors must still be able to probe.
-                Ok(None) | Err(DatabaseError::Refused { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        self.read_applier_errors(&mut seen).await?;
         Ok(seen)
     }
 

@@ -4,15 +4,15 @@
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, ReplicationSource, SecretAge};
 use bloodraven_types::applier_error::{ApplierError, RefusingSetting};
+use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 
 use super::MysqlSession;
-use crate::channel_tls;
 use crate::options::ReplicationTls;
 use crate::rows::{self, ResultSets, column};
-use crate::source;
 use crate::statement::{Effect, SourceChange, Statement, quoted};
+use crate::{channel_tls, source};
 
 const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
 
@@ -147,6 +147,24 @@ impl MysqlSession {
         self.start_threads("START REPLICA SQL_THREAD").await
     }
 
+    /// Replaces the coordinator's error in each channel with the worker's, which has the cause.
+    pub(super) async fn read_applier_errors(&mut self, seen: &mut ServerObservation) -> Result<(), DatabaseError> {
+        self.applier_error = None;
+        for channel in seen.channels.iter_mut().filter(|channel| channel.sql_error.is_some()) {
+            let statement = Statement::read_only(rows::WORKER_ERRORS_QUERY);
+            let parse = |answer: &ResultSets| rows::parse_worker_error(answer, &channel.name);
+            match self.read(statement, self.statement_timeout(), parse).await {
+                Ok(Some((error, description))) => {
+                    (self.applier_error, channel.sql_error) = (Some(error), Some(description))
+                }
+                // An account that may not read the workers' errors must still be able to probe.
+                Ok(None) | Err(DatabaseError::Refused { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Runs a `START REPLICA` that includes the applier. If that has stopped because a setting refused a definition which its source
     /// has accepted, it starts without that setting.
     pub(super) async fn start_threads(&self, start: &str) -> Result<(), DatabaseError> {
@@ -156,11 +174,18 @@ impl MysqlSession {
             Some(RefusingSetting::TrustFunctionCreators) => {
                 (self.execute_change(&format!("SET GLOBAL log_bin_trust_function_creators = ON; {start}"))).await
             }
-            // The applier's threads keep the value that they have started with.
+            // A worker copies the global value when it first uses InnoDB, which is after `START REPLICA` has returned, and keeps it.
             Some(RefusingSetting::StrictMode) => {
                 const RESET: &str = "SET GLOBAL innodb_strict_mode = @strict";
                 let lenient = "SET @strict = @@GLOBAL.innodb_strict_mode; SET GLOBAL innodb_strict_mode = OFF";
-                let started = self.execute_change(&format!("{lenient}; {start}; {RESET}")).await;
+                let failed = self.applier_error.as_ref().and_then(|error| error.gtid.as_deref());
+                let wait = format!(
+                    "DO WAIT_FOR_EXECUTED_GTID_SET({}, 0.5)",
+                    quoted(failed.unwrap_or_default())
+                );
+                let started = self
+                    .execute_change(&format!("{lenient}; {start}; {wait}; {RESET}"))
+                    .await;
                 if matches!(started, Err(DatabaseError::Refused { .. })) {
                     self.execute_change(RESET).await?;
                 }

@@ -165,27 +165,17 @@ fn select(mut tables: Vec<(Table, String)>, wanted: &[TableSelector]) -> Result<
     Ok(tables)
 }
 
-/// A full-text index keeps the stopwords of the session that has built it, but the copy gets those of the server.
+/// A full-text index keeps the stopwords of the session that has built it. The binary log does not have them, so neither has a
+/// backup that was taken from a replica.
 async fn warn_about_stopwords(session: &mut Administrator, table: &Table, progress: &Progress) -> Result<()> {
     let has_index = format!(
         "EXISTS (SELECT 1 FROM information_schema.statistics WHERE {} AND index_type = 'FULLTEXT')",
         table.condition()
     );
-    if sql::value::<u8>(session, &has_index).await? == 0 {
-        return Ok(());
-    }
-    let choose = format!(
-        "SELECT 1 FROM {} LIMIT 1; SET GLOBAL innodb_ft_aux_table = {}",
-        table.quoted(),
-        quoted(&format!("{}/{}", table.schema, table.name))
-    );
-    let is_usual = "SELECT MIN(IF(`key` = 'use_stopword', value = @@GLOBAL.innodb_ft_enable_stopword, \
-         CAST(value AS BINARY) = CAST(IFNULL(@@GLOBAL.innodb_ft_server_stopword_table, '') AS BINARY))) IS NOT FALSE \
-         FROM information_schema.innodb_ft_config WHERE `key` IN ('use_stopword', 'stopword_table_name')";
-    if sql::refusal(session, &choose).await?.is_some() || sql::value::<u8>(session, is_usual).await? == 0 {
+    if sql::value::<u8>(session, &has_index).await? != 0 {
         progress.warn(format!(
-            "the full-text index of {table} may have had other stopwords than the server's, and then the copy finds other rows; \
-             drop and add it in a session with the same innodb_ft_enable_stopword and innodb_ft_user_stopword_table"
+            "the full-text index of {table} gets the server's stopwords; if it was built with another innodb_ft_enable_stopword or \
+             innodb_ft_user_stopword_table, drop and add it in such a session"
         ));
     }
     Ok(())

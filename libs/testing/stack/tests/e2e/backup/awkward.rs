@@ -60,7 +60,7 @@ async fn taken_names_and_wide_rows_are_restored() -> TestResult {
     let expected = "sale_old.ordered,sale.ordered_restored1,sale_old.positive,sale.positive_restored1";
     assert_eq!(select(&stack, ORD, constraints).await?, expected);
     let output = run(&stack, "restore orders --table app.posts --into restored_two").await?;
-    assert!(output.contains("may have had other stopwords"), "{output}");
+    assert!(output.contains("gets the server's stopwords"), "{output}");
     Ok(stack.down().await?)
 }
 

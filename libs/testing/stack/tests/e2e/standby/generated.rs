@@ -187,20 +187,27 @@ async fn describe(lab: &Lab, site: &str, schema: &str, queries: &[String]) -> Te
         "--events",
         "--skip-lock-tables",
     ]);
-    dump.args(["--set-gtid-purged=OFF", "--skip-extended-insert", "--force", "--socket"])
+    dump.args(["--set-gtid-purged=OFF", "--skip-extended-insert", "--socket"])
         .arg(&node.socket)
         .arg(schema);
+    // A view without its definer never works, but mysqldump fails on it only once its table has been renamed.
+    let orphans = "SELECT table_name, view_definition FROM information_schema.views \
+         WHERE table_schema = ? AND definer = 'absent@%' AND security_type = 'DEFINER' ORDER BY 1";
+    let orphans: Vec<(String, String)> = lab.mysql(site).await?.exec(orphans, (schema,)).await?;
+    dump.args(
+        orphans
+            .iter()
+            .map(|(name, _)| format!("--ignore-table={schema}.{name}")),
+    );
     let dump = tokio::process::Command::from(dump).output().await?;
+    assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
     let mut lines = Vec::from_iter(
         dump.stdout
             .split(|byte| *byte == b'\n')
-            .map(|line| line.escape_ascii().to_string()),
+            .map(|line| without_character_set(&line.escape_ascii().to_string())),
     );
-    assert!(
-        lines.iter().any(|line| line.starts_with("INSERT")),
-        "{}",
-        String::from_utf8_lossy(&dump.stderr)
-    );
+    assert!(lines.iter().any(|line| line.starts_with("INSERT")));
+    lines.push(format!("{orphans:?}"));
     let login = OptsBuilder::default()
         .ip_or_hostname("127.0.0.1")
         .tcp_port(node.address().port())
@@ -218,14 +225,33 @@ async fn describe(lab: &Lab, site: &str, schema: &str, queries: &[String]) -> Te
     Ok(lines)
 }
 
+/// MySQL prints a column's character set only if its collation was spelled out, as in every copy. The collation implies it.
+fn without_character_set(line: &str) -> String {
+    let parts = line
+        .split_once(" CHARACTER SET ")
+        .and_then(|(column, rest)| Some((column, rest.split_once(' ')?.1)));
+    match parts.filter(|(column, rest)| column.starts_with("  `") && rest.starts_with("COLLATE ")) {
+        Some((column, rest)) => format!("{column} {rest}"),
+        None => line.to_owned(),
+    }
+}
+
 fn assert_same(found: &[String], expected: &[String], context: &str) {
-    let first = found.iter().zip(expected).find(|(found, expected)| found != expected);
-    let short = |line: &String| String::from_iter(line.chars().take(600));
-    assert_eq!(
-        first.map(|(found, expected)| [short(found), short(expected)]),
-        None,
-        "{context}"
-    );
+    let first = found
+        .iter()
+        .zip(expected)
+        .position(|(found, expected)| found != expected);
+    let excerpt = |lines: &[String], first: usize| {
+        let short = |line: &String| String::from_iter(line.chars().take(600));
+        Vec::from_iter(lines.iter().skip(first.saturating_sub(3)).take(10).map(short))
+    };
+    if let Some(first) = first {
+        panic!(
+            "{context} has {:#?} instead of {:#?}",
+            excerpt(found, first),
+            excerpt(expected, first)
+        );
+    }
     assert_eq!(found.len(), expected.len(), "{context}");
 }
 
@@ -265,11 +291,13 @@ async fn copies_of_generated_schemas_are_exact() -> TestResult {
             .await?;
         let query = format!("SELECT script FROM restored_{schema}._bloodraven_restore");
         let script: Option<String> = stack.lab().mysql(&primary).await?.query_first(query).await?;
-        let script = script
-            .unwrap_or_default()
-            .replace(";;\nDELIMITER ;", ";")
-            .replace("DELIMITER ;;", "");
-        as_root(&stack, &primary, &[&script]).await?;
+        let mut client = ExtractedTree::of_mysql(None)?.std_command("usr/bin/mysql")?;
+        client
+            .args(["--no-defaults", "--user=root", "--socket"])
+            .arg(&stack.lab().site(&primary)?.socket);
+        client.arg("--execute").arg(script.ok_or("no script")?);
+        let swap = tokio::process::Command::from(client).output().await?;
+        assert!(swap.status.success(), "{}", String::from_utf8_lossy(&swap.stderr));
         let found = describe(stack.lab(), &primary, schema, queries).await?;
         assert_same(&found, expected, &format!("seed {seed}, the restored {schema}"));
     }

@@ -204,7 +204,7 @@ async fn imitate(provider: &Imitation) -> TestResult<OutsideServer> {
     };
     let master = format!("CREATE USER master IDENTIFIED BY '{}'", source.follower().password);
     (source.execute(&format!(
-        "SET sql_log_bin = 0; DROP USER follower; {master}; {privileges}; {}",
+        "SET sql_log_bin = 0; DROP USER follower, root@'%'; {master}; {privileges}; {}",
         provider.setup
     )))
     .await?;
