@@ -107,15 +107,19 @@ impl Accounts {
 
     /// The source's accounts that would keep the head's password and privileges, because the head needs its own of that name.
     pub(crate) async fn find_shadowed(&self, head: &mut Administrator) -> anyhow::Result<Vec<Difference>> {
+        // Two groups each have their own administrator.
+        if self.0.values().any(|account| account.is_component) {
+            return Ok(Vec::new());
+        }
         let existing = Self::read(head).await?.0;
         let is_shadowed = |(name, account): &(&Account, &Definition)| {
-            let is_expected = name.user == "root" && name.is_local() || account.is_component || account.is_providers;
+            let is_expected = name.user == "root" && name.is_local() || account.is_providers;
             !is_expected && (existing.get(name)).is_some_and(|own| own.is_own(name) && own.create != account.create)
         };
         let describe = |(name, _): (&Account, _)| {
             let problem = format!(
-                "the account {name} would keep the group's password and privileges, and not get the source's; drop it from the \
-                 group, and log in as another administrator"
+                "the account {name} would keep the group's password and privileges, and not get the source's; give applications \
+                 that use it another account"
             );
             Difference::new(&name.user, problem)
         };

@@ -161,7 +161,8 @@ async fn a_lossy_successor_is_not_applied() -> TestResult {
     eventually("the relay log to be discarded", STEP_TIMEOUT, is_discarded).await?;
     failover.check_not_merged().await?;
 
-    stack.seed(&["--discard"]).await?;
+    // The lab's successor has its own remote `root`, and the group still has the copy of the first source's.
+    stack.seed(&["--discard", "--accept-difference=root"]).await?;
     check_follows(&failover.successor, stack, &SITES).await?;
     Ok(failover.stack.down().await?)
 }
