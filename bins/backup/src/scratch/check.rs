@@ -106,7 +106,7 @@ pub(crate) async fn read_tables(
                 continue;
             };
             if sql::is_discarded(&mut scratch.session, table).await {
-                progress.warn(format!("{table} has no rows, because its tablespace was discarded"));
+                progress.warn(format!("{table} lacks the rows of a tablespace that was discarded"));
                 discarded.insert(table.clone());
             } else if is_among(table, &scope.accepted) {
                 let result = salvage(scratch, check).await?;

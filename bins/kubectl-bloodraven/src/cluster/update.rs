@@ -21,7 +21,7 @@ where
     F: Future<Output = Result<Attempt<T>>>,
 {
     for _ in 0..MAX_ATTEMPTS {
-        if let Attempt::Done(result) = attempt().await? {
+        if let Attempt::Done(result) = Box::pin(attempt()).await? {
             return Ok(result);
         }
     }
@@ -34,6 +34,6 @@ impl ApiServer {
     where
         F: Future<Output = Result<Attempt<T>>>,
     {
-        retry_conflicts(|| async { attempt(self.group(name).await?).await }).await
+        retry_conflicts(|| async { Box::pin(attempt(self.group(name).await?)).await }).await
     }
 }

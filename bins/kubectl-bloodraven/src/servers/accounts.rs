@@ -30,6 +30,8 @@ struct Definition {
     granted_default_roles: String,
     /// The hash of a retained password in hexadecimal, which no statement shows.
     second_password: String,
+    /// In seconds since 1970. A password expires by its age.
+    password_time: Option<u64>,
     grants: Vec<String>,
     /// Whether a component of a group logs in with it.
     is_component: bool,
@@ -50,6 +52,7 @@ impl Definition {
             granted_default_roles: account.text("granted_default_roles").to_owned(),
             create,
             second_password: account.text("second_password").to_owned(),
+            password_time: account.text("password_time").parse().ok(),
             grants,
             is_component: account.text("is_component") == "1",
             is_current: account.text("is_current") == "1",
@@ -75,7 +78,7 @@ impl Definition {
 impl Accounts {
     pub(crate) async fn read(session: &mut Administrator) -> anyhow::Result<Self> {
         let list = "SET sql_mode = '', sql_select_limit = 18446744073709551615, sql_quote_show_create = ON, print_identified_with_as_hex = ON; \
-             SELECT user, host, HEX(user_attributes->>'$.additional_password') AS second_password, \
+             SELECT user, host, HEX(user_attributes->>'$.additional_password') AS second_password, UNIX_TIMESTAMP(password_last_changed) AS password_time, \
              user = 'fence' OR user LIKE 'bloodraven|_%' ESCAPE '|' \
              OR user IN (SELECT to_user FROM mysql.role_edges WHERE from_user = 'bloodraven_kill') AS is_component, \
              CONCAT(user, '@', host) = CURRENT_USER() AS is_current, authentication_string <> '' AS has_password, \
@@ -203,22 +206,31 @@ async fn write(
             }
             errors.extend(error.map(|(_, error)| format!("lacks its default roles: {error}")));
         }
-        if !account.second_password.is_empty() {
-            let retain = format!(
-                "UPDATE mysql.user SET user_attributes = JSON_SET(IFNULL(user_attributes, '{{}}'), '$.additional_password', _utf8mb4 x'{}') \
-                 WHERE user = {} AND host = {}; FLUSH NO_WRITE_TO_BINLOG PRIVILEGES",
-                account.second_password,
+        let time = account
+            .password_time
+            .map(|time| format!("password_last_changed = FROM_UNIXTIME({time})"));
+        let second = (!account.second_password.is_empty()).then(|| {
+            format!(
+                "user_attributes = JSON_SET(IFNULL(user_attributes, '{{}}'), '$.additional_password', _utf8mb4 x'{}')",
+                account.second_password
+            )
+        });
+        let assignments = Vec::from_iter(time.into_iter().chain(second)).join(", ");
+        if !assignments.is_empty() {
+            let update = format!(
+                "UPDATE mysql.user SET {assignments} WHERE user = {} AND host = {}",
                 quoted(&name.user),
                 quoted(&name.host)
             );
             errors.extend(
-                run(head, &retain)
+                run(head, &update)
                     .await?
-                    .map(|_| "lacks its second password".to_owned()),
+                    .map(|_| "lacks the age of its password, or its second one".to_owned()),
             );
         }
         problems.extend(errors.into_iter().map(|error| (name, account, error)));
     }
+    head.query("FLUSH NO_WRITE_TO_BINLOG PRIVILEGES").await?;
     let own = problems.into_iter().filter(|(_, account, _)| !account.is_providers);
     Ok(own
         .map(|(name, _, problem)| Difference::new(&name.user, format!("the copy of the account {name} {problem}")))

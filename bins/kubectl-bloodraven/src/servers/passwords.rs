@@ -274,6 +274,11 @@ pub(crate) fn trim_password(text: &str, place: &str) -> anyhow::Result<SecretStr
     if text.is_empty() {
         bail!("{place} is empty; expected a password");
     }
+    if text.trim() != text || text.contains('\n') {
+        eprintln!(
+            "warning: {place} has several lines, or a space at its start or end; all of that counts as the password"
+        );
+    }
     Ok(text.into())
 }
 

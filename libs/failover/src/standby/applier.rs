@@ -9,6 +9,8 @@ use bloodraven_types::{Group, plugin};
 const DOES_NOT_EXIST: [u64; 5] = [1051, 1305, 1360, 1396, 1539];
 /// `ER_CHECK_NOT_IMPLEMENTED`: the table's engine lacks a feature, such as the encryption of its schema.
 const NOT_IMPLEMENTED: u64 = 1178;
+/// `ER_PASSWORD_FORMAT`. MySQL 8.0 logs `CREATE USER IF NOT EXISTS` without a valid hash if the user exists.
+const INVALID_HASH: u64 = 1827;
 const PARSE_ERROR: u64 = 1064;
 const PLUGIN_NOT_LOADED: u64 = 1524;
 const UNKNOWN_TIME_ZONE: u64 = 1298;
@@ -20,7 +22,8 @@ pub fn find_harmless(error: &ApplierError, provider: Option<Provider>) -> Option
     let is_maintenance =
         ["FLUSH", "ANALYZE", "OPTIMIZE"].contains(&statement.verb()) || statement.kind == "ALTER INSTANCE";
     let is_gone = statement.verb() == "DROP" && statement.objects.len() == 1 && DOES_NOT_EXIST.contains(&error.number);
-    let is_harmless = is_maintenance || is_gone || is_providers_statement(statement, provider);
+    let has_existed = statement.kind == "CREATE USER" && statement.objects.len() == 1 && error.number == INVALID_HASH;
+    let is_harmless = is_maintenance || is_gone || has_existed || is_providers_statement(statement, provider);
     error.gtid.as_ref().filter(|_| is_harmless)?.parse().ok()
 }
 
@@ -53,7 +56,7 @@ pub fn way_out(group: &Group, error: Option<&ApplierError>) -> String {
 mod tests {
     use super::*;
 
-    /// Only maintenance, a provider's own accounts, and the removal of one absent object are skipped.
+    /// Only maintenance, a provider's own accounts, and a statement about one object that it left as it was are skipped.
     #[test]
     fn only_what_changes_nothing_is_skipped() {
         let long = format!("DROP USER rdsadmin, {}", "rdsadmin, ".repeat(100));
@@ -62,6 +65,11 @@ mod tests {
             (3185, "ALTER INSTANCE ROTATE INNODB MASTER KEY", true),
             (1396, "ALTER USER 'rdsadmin'@'localhost' ACCOUNT LOCK", true),
             (1360, "DROP TRIGGER audit", true),
+            (
+                1827,
+                "CREATE USER IF NOT EXISTS 'a'@'%' IDENTIFIED WITH 'caching_sha2_password' AS 'x'",
+                true,
+            ),
             (1051, "DROP TABLE a, b", false),
             (3730, "DROP TABLE a", false),
             (1396, "ALTER USER 'app'@'%' ACCOUNT LOCK", false),

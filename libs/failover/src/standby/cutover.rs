@@ -263,8 +263,11 @@ fn force(
             "{doubt}; {known}. To go ahead, make sure that the source accepts no writes, and run {}",
             plugin!(group.key, "cutover", "--accept-loss")
         );
-        // A fence disconnects the source's clients for a moment.
-        let may_pass = source.is_none() && request.source_gtid_set.is_some();
+        // A fence disconnects the source's clients for a moment, and a source that has responded to this request may be busy.
+        let attempt = status.and_then(|status| status.cutover.as_ref());
+        let is_waiting =
+            attempt.is_some_and(|attempt| attempt.id == request.id && attempt.state == CutoverState::Waiting);
+        let may_pass = source.is_none() && (request.source_gtid_set.is_some() || is_waiting);
         return if may_pass {
             Verdict::Wait(message)
         } else {

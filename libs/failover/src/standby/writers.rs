@@ -84,7 +84,9 @@ pub fn describe(source: Option<&SourceAccounts>, known: &[SuperUser]) -> Option<
 /// The users that have `SUPER`, and those of `known` that still have a session from that time.
 pub fn track_super_users(source: &SourceAccounts, known: &[SuperUser]) -> Vec<SuperUser> {
     let present = customers(source).filter(|(_, account)| account.has_super && !account.is_role);
-    let mut users = BTreeMap::from_iter(present.map(|(name, _)| (&name.user, None)));
+    // The process list shows the name with which a session has logged in.
+    let logins = present.flat_map(|(name, account)| account.proxy_users.iter().chain([&name.user]));
+    let mut users = BTreeMap::from_iter(logins.map(|user| (user, None)));
     for SuperUser { user, last_session } in known {
         let Some(sessions) = &source.sessions else {
             users.entry(user).or_insert(*last_session);
@@ -258,6 +260,19 @@ mod tests {
         assert!(describe(Some(&after(&[8, 9])), &known).unwrap().ends_with(": KILL 8;"));
         assert_eq!(describe(Some(&after(&[9])), &known), None);
         assert_eq!(track_super_users(&after(&[9]), &known), []);
+    }
+
+    /// A proxy user's session keeps the `SUPER` of the account that it stands for.
+    #[test]
+    fn a_proxy_session_keeps_super() {
+        let boss = SourceAccount {
+            has_super: true,
+            proxy_users: vec!["proxy".to_owned()],
+            ..SourceAccount::default()
+        };
+        let known = track_super_users(&source(&[("boss", boss)], &[("proxy", &[7])]), &[]);
+        let after = source(&[("boss", SourceAccount::default())], &[("proxy", &[7])]);
+        assert!(describe(Some(&after), &known).unwrap().ends_with(": KILL 7;"));
     }
 
     /// Local accounts are exempt only on a managed service.

@@ -10,7 +10,7 @@ use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::relay_log::{RelayLogFile, RelayLogFiles};
 use bloodraven_types::source::accounts::SourceAccounts;
 use bloodraven_types::source::{
-    ComparedSource, CutoverRequest, SourceObservation, SourceSpec, SourceState, WritesStopped,
+    ComparedSource, Cutover, CutoverRequest, CutoverState, SourceObservation, SourceSpec, SourceState, WritesStopped,
 };
 use bloodraven_types::{Group, Outcome, Phase, Reason, ServerUuid, SiteState};
 
@@ -163,6 +163,23 @@ fn a_cutover_needs_its_proof() {
         });
         assert_eq!(verdicts, expected, "{case}");
     }
+}
+
+/// A request that is waiting outlasts a source that does not respond for a moment.
+#[test]
+fn a_waiting_cutover_survives_a_silent_source() {
+    let (mut group, request) = (standby(), CutoverRequest::default());
+    group.status.source.as_mut().unwrap().cutover = Some(Cutover::new(
+        request.id.clone(),
+        CutoverState::Waiting,
+        String::new(),
+        at(0),
+    ));
+    let silent = Finding::new(SourceState::Unreachable, "Too many connections");
+    assert!(matches!(
+        judge(&group, &request, &view(IAD, 10), Err(&silent)),
+        Verdict::Wait(_)
+    ));
 }
 
 /// Transactions that the source has lost stay errant after it has used their GTIDs again.

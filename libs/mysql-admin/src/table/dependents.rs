@@ -5,6 +5,7 @@ use bloodraven_mysql::Administrator;
 use bloodraven_types::sql::{identifier, quoted};
 
 use super::Table;
+use super::printing::converted_literal;
 use crate::query;
 
 const FOREIGN_KEYS: &str = "SELECT k.table_schema AS schema_name, k.table_name AS table_name, k.constraint_name AS name, \
@@ -20,6 +21,8 @@ pub struct Trigger {
     pub name: String,
     /// The `CRC32` of its body.
     pub checksum: u32,
+    /// What MySQL may have done to its text.
+    pub possible_loss: Option<&'static str>,
     /// The statement that sets up a session for its definition.
     settings: String,
     definition: String,
@@ -58,6 +61,10 @@ impl Trigger {
             triggers.push(Self {
                 name,
                 checksum: row.get("crc")?,
+                possible_loss: converted_literal(
+                    shown.text("sql original statement"),
+                    shown.text("character_set_client"),
+                ),
                 settings: format!(
                     "SET sql_mode = {}, collation_connection = {}",
                     quoted(&mode),

@@ -2,6 +2,7 @@
 
 mod definition;
 pub mod dependents;
+pub mod printing;
 pub mod rows;
 
 use std::fmt;

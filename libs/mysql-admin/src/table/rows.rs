@@ -25,7 +25,11 @@ pub struct Column {
 }
 
 /// All columns, including the invisible ones.
-pub struct Columns(Vec<Column>);
+pub struct Columns {
+    all: Vec<Column>,
+    /// The lines of the definition with a check or a functional index, if the table has a `TIMESTAMP`.
+    expressions: Vec<String>,
+}
 
 /// Independent of the order of the rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,16 +121,37 @@ impl Columns {
         let columns = Vec::from_iter(query::rows(session, &query).await?.iter().map(column));
         ensure!(
             !columns.iter().all(Column::is_generated),
-            "{table} has no stored column"
+            "the rows of {table} cannot be copied, because it has only generated columns; add an ordinary one, or leave the table out"
         );
-        Ok(Self(columns))
+        let mut expressions = Vec::new();
+        if columns.iter().any(|column| column.data_type == "timestamp") {
+            let has_expression =
+                |line: &&str| line.contains(" CHECK (") || line.contains("KEY `") && line.matches('(').count() > 1;
+            expressions.extend(
+                table
+                    .definition(session)
+                    .await?
+                    .lines()
+                    .filter(has_expression)
+                    .map(str::to_owned),
+            );
+        }
+        Ok(Self {
+            all: columns,
+            expressions,
+        })
     }
 
     /// Whether the rows must be written in the server's time zone. An expression such as `DATE(timestamp)` depends on the zone in
     /// which the applications have written them. Other tables use UTC, which has no ambiguous hour.
     pub fn depend_on_time_zone(&self) -> bool {
-        let is_used = |name: &String| self.0.iter().any(|column| column.expression.contains(name));
-        (self.0.iter()).any(|column| column.data_type == "timestamp" && is_used(&column.name))
+        let is_used = |name: &String| {
+            let generated = self.all.iter().map(|column| &column.expression);
+            generated
+                .chain(&self.expressions)
+                .any(|expression| expression.contains(name))
+        };
+        (self.all.iter()).any(|column| column.data_type == "timestamp" && is_used(&column.name))
     }
 
     /// The statement that prepares the writing session for the rows.
@@ -146,7 +171,7 @@ impl Columns {
         target: &Table,
         skipped: u64,
     ) -> Result<Inserts<'a>> {
-        let written = self.0.iter().filter(|column| !column.is_generated());
+        let written = self.all.iter().filter(|column| !column.is_generated());
         let selection = |column: &Column| match column.data_type.as_str() {
             "json" => select_json(&column.name),
             _ => column.exact_value(),
@@ -194,6 +219,6 @@ impl Columns {
     }
 
     fn stored(&self) -> impl Iterator<Item = &Column> {
-        self.0.iter().filter(|column| !column.is_virtual)
+        self.all.iter().filter(|column| !column.is_virtual)
     }
 }

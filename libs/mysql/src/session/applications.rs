@@ -44,9 +44,6 @@ struct KillBatch {
 
 impl MysqlSession {
     /// Kills the sessions, and returns the ids of those that the account may not kill.
-    ///
-    /// Only a role can lend `SYSTEM_USER` for one statement. The guard's event does not start on a read-only server, and
-    /// `KILL` in a stored procedure is checked against its caller, not its definer.
     pub(super) async fn kill_sessions(
         &self,
         sessions: &[NamedSession],
@@ -55,15 +52,30 @@ impl MysqlSession {
         if scope == KillScope::Applications {
             return Ok(self.kill_batch(sessions, &[]).await?.denied);
         }
+        let killed = self.with_system_user(self.kill_batch(sessions, &[])).await?;
+        Ok(killed.map_or_else(
+            || sessions.iter().map(|session| session.id).collect(),
+            |killed| killed.denied,
+        ))
+    }
+
+    /// Awaits `statements` while the role with `SYSTEM_USER` is active. `None` if the account lacks that role.
+    ///
+    /// Only a role can lend `SYSTEM_USER` for one statement. The guard's event does not start on a read-only server, and
+    /// `KILL` in a stored procedure is checked against its caller, not its definer.
+    pub(super) async fn with_system_user<T>(
+        &self,
+        statements: impl Future<Output = Result<T, DatabaseError>>,
+    ) -> Result<Option<T>, DatabaseError> {
         match self.run(Statement::read_only(format!("SET ROLE {KILL_ROLE}"))).await {
             Ok(_) => {}
-            Err(DatabaseError::Refused { .. }) => return Ok(sessions.iter().map(|session| session.id).collect()),
+            Err(DatabaseError::Refused { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }
-        let killed = self.kill_batch(sessions, &[]).await;
+        let result = statements.await;
         let restored = self.run(Statement::read_only("SET ROLE DEFAULT")).await;
-        let denied = killed?.denied;
-        restored.map(|_| denied)
+        let result = result?;
+        restored.map(|_| Some(result))
     }
 
     pub(super) async fn kill_and_list(&self, sessions: &[NamedSession]) -> Result<KillResult, DatabaseError> {

@@ -442,7 +442,18 @@ impl RoleStatements for MysqlSession {
     }
 
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
-        self.run(Statement::enable_event(event)).await.map(drop)
+        /// `ER_SPECIFIC_ACCESS_DENIED_ERROR`: the definer has `SYSTEM_USER`, which the account has only through a role.
+        const NEEDS_PRIVILEGE: u16 = 1227;
+        let denied = match self.run(Statement::enable_event(event)).await {
+            Err(
+                denied @ DatabaseError::Refused {
+                    code: NEEDS_PRIVILEGE, ..
+                },
+            ) => denied,
+            outcome => return outcome.map(drop),
+        };
+        let enable = self.run(Statement::enable_event(event));
+        self.with_system_user(enable).await?.ok_or(denied).map(drop)
     }
 
     async fn close_to_applications(&mut self) -> Result<(), DatabaseError> {

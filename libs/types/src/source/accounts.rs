@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::provider::{self, CUSTOMER_ROLES, Provider};
 use crate::inspection::query::{Row, Table};
 use crate::sql::grants::Grants;
-use crate::sql::{Account, system_schemas, tokens};
+use crate::sql::{Account, tokens};
 
 /// One user or role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub struct SourceAccount {
     pub is_role: bool,
     /// Whether it acts without a login: as the definer of a procedure or of a running event, or through a proxy user.
     pub is_delegated: bool,
+    /// The users whose sessions may have its privileges through `GRANT PROXY`.
+    pub proxy_users: Vec<String>,
     /// The roles that it may activate, including the mandatory ones.
     pub roles: Vec<Account>,
     /// For one of the [`CUSTOMER_ROLES`], its privileges.
@@ -41,19 +43,18 @@ impl SourceAccounts {
     /// The statements for [`Self::parse`]. They need `SELECT` on the schema `mysql`. The sessions come after the privileges,
     /// so that they include every one that has logged in with a privilege that is gone.
     pub fn query() -> String {
-        let system = system_schemas();
-        format!(
+        String::from(
             "SELECT user, host, super_priv = 'Y' AS has_super, account_locked = 'Y' AS is_locked, \
              account_locked = 'Y' AND password_expired = 'Y' AND authentication_string = '' AS is_role, \
              (user, host) IN (SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN') AS has_connection_admin FROM mysql.user; \
              SELECT from_user, from_host, to_user, to_host FROM mysql.role_edges; SELECT @@GLOBAL.mandatory_roles AS roles; \
              SELECT DISTINCT definer AS name FROM information_schema.routines \
-             WHERE routine_type = 'PROCEDURE' AND security_type = 'DEFINER' AND routine_schema NOT IN {system}; \
+             WHERE routine_type = 'PROCEDURE' AND security_type = 'DEFINER'; \
              SELECT DISTINCT definer AS name FROM information_schema.events WHERE status = 'ENABLED' AND @@GLOBAL.event_scheduler = 'ON'; \
-             SELECT CONCAT(proxied_user, '@', proxied_host) AS name FROM mysql.proxies_priv; \
+             SELECT user, CONCAT(proxied_user, '@', proxied_host) AS name FROM mysql.proxies_priv; \
              SELECT table_name AS name FROM information_schema.tables WHERE table_schema = 'mysql'; SHOW GRANTS; \
              SELECT user AS user, SUBSTRING_INDEX(GROUP_CONCAT(id ORDER BY id), ',', 20) AS oldest, MAX(id) AS newest \
-             FROM information_schema.processlist WHERE id <> CONNECTION_ID() GROUP BY user"
+             FROM information_schema.processlist WHERE id <> CONNECTION_ID() GROUP BY user",
         )
     }
 
@@ -84,12 +85,15 @@ impl SourceAccounts {
         let account = |row: &Row| {
             let name = Account::new(text(row, "user"), text(row, "host"));
             let is = |column| text(row, column) == "1";
+            let definer = format!("{}@{}", name.user, name.host);
+            let proxies = proxied.iter().filter(|proxy| text(proxy, "name") == definer);
             let account = SourceAccount {
+                proxy_users: proxies.map(|proxy| text(proxy, "user").to_owned()).collect(),
                 has_super: is("has_super"),
                 has_connection_admin: is("has_connection_admin"),
                 is_locked: is("is_locked"),
                 is_role: is("is_role"),
-                is_delegated: delegated.contains(format!("{}@{}", name.user, name.host).as_str()),
+                is_delegated: delegated.contains(definer.as_str()),
                 roles: mandatory.clone(),
                 grants: Grants::default(),
             };

@@ -35,6 +35,15 @@ pub(super) fn tables<'a>(tables: impl IntoIterator<Item = &'a Table>, count: usi
     ))
 }
 
+/// Requires that none of the tables is in a read-only schema.
+pub(super) fn writable_schemas<'a>(tables: impl Iterator<Item = &'a Table>) -> String {
+    refuse(&format!(
+        "CONCAT('first set READ ONLY = 0 for the schema ', schema_name) FROM information_schema.schemata_extensions \
+         WHERE options LIKE '%READ ONLY=1%' AND {}",
+        is_in("schema_name", tables.map(|table| [&table.schema]))
+    ))
+}
+
 /// Requires that each trigger on the tables, or with the name of a restored one, is that restored one.
 pub(super) fn triggers(tables: &[SourceTable]) -> String {
     let all = tables

@@ -144,10 +144,11 @@ impl<'a> Target<'a> {
             .columns
             .export(&mut reader, &one.table, &self.partial, loaded)
             .await?;
-        self.server.session.query(one.columns.time_zone_statement()).await?;
         while let Some(insert) = inserts.read().await? {
             let remaining_bytes = later_bytes + one.bytes / total.max(1) * total.saturating_sub(loaded);
             self.throttle.pause(&mut self.server, remaining_bytes).await?;
+            // The throttle's probe changes the time zone.
+            self.server.session.query(one.columns.time_zone_statement()).await?;
             let start = Instant::now();
             timeout(BATCH_TIMEOUT, self.commit(&insert, part, loaded))
                 .await

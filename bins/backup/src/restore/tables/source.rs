@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::TableSelector;
 use bloodraven_mysql::Administrator;
-use bloodraven_mysql_admin::table::Table;
 use bloodraven_mysql_admin::table::dependents::{ForeignKey, Trigger};
 use bloodraven_mysql_admin::table::rows::{Checksum, Columns, SESSION_SETTINGS};
+use bloodraven_mysql_admin::table::{Table, printing};
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::listed;
 
@@ -46,6 +46,15 @@ impl Source {
         progress.begin("Preparing", "reading the definitions");
         let session = &mut scratch.session;
         let mut available = Table::list(session).await?;
+        for table in &discarded {
+            let is_named =
+                |selector: &TableSelector| selector.table.is_some() && selector.selects(&table.schema, &table.name);
+            let problem = format!(
+                "{table} is not copied, because MySQL cannot read all of it; get any other partitions with `bloodraven-backup extract`"
+            );
+            ensure!(!wanted.iter().any(is_named), problem);
+            progress.warn(problem);
+        }
         available.retain(|(table, _)| !discarded.contains(table));
         let selected = select(available, wanted)?;
         // They are not part of the state, and hold locks.
@@ -90,7 +99,9 @@ impl Source {
                 progress.warn(format!("{table} ({engine}) was converted to InnoDB"));
             }
             warn_about_stopwords(session, &table, progress).await?;
-            tables.push(SourceTable::read(session, table).await?);
+            let one = SourceTable::read(session, table).await?;
+            one.warn_about_losses(progress);
+            tables.push(one);
         }
         Ok(Self {
             scratch,
@@ -102,6 +113,25 @@ impl Source {
 }
 
 impl SourceTable {
+    fn warn_about_losses(&self, progress: &Progress) {
+        let table = &self.table;
+        if let Some(loss) = printing::rounded_default(&self.definition) {
+            progress.warn(format!(
+                "MySQL may have {loss} in the copy of {table}; check it before a swap"
+            ));
+        }
+        for Trigger {
+            name, possible_loss, ..
+        } in &self.triggers
+        {
+            if let Some(loss) = possible_loss {
+                progress.warn(format!(
+                    "MySQL may have {loss} in the trigger {name} of {table}; create it again after a swap"
+                ));
+            }
+        }
+    }
+
     async fn read(session: &mut Administrator, table: Table) -> Result<Self> {
         let name = table.quoted();
         // The group may no longer have that tablespace.

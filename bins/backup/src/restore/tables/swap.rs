@@ -1,6 +1,6 @@
 //! The statements with which an administrator puts the restored tables in the place of the group's own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use bloodraven_mysql::Administrator;
@@ -23,8 +23,8 @@ pub(super) struct Swap {
     /// They try what comes after the rename on the copies, and undo it.
     rehearsal: Vec<String>,
     statements: Vec<String>,
-    /// The schema that gets the group's tables, if it still has any of them.
-    replaced_schema: Option<String>,
+    /// For each schema that still has some of the tables, the one that gets them. In a shared one, constraints' names could collide.
+    replaced_schemas: BTreeMap<String, String>,
     triggers: Vec<String>,
     foreign_keys: Vec<String>,
     /// The keys that the group has added to the tables since, or has dropped from other tables.
@@ -39,7 +39,7 @@ impl Swap {
         let restored = BTreeSet::from_iter(source.tables.iter().map(|one| &one.table));
         let mut live = BTreeSet::from_iter(Table::list(primary).await?.into_iter().map(|(table, _)| table));
         live.retain(|table| restored.contains(table));
-        let (mut swap, replaced) = (Self::default(), format!("{schema}_replaced"));
+        let mut swap = Self::default();
         for (name, collation) in &source.collations {
             let count = format!(
                 "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = {}",
@@ -66,18 +66,24 @@ impl Swap {
             swap.statements
                 .push(keep_counter(&one.table, &one.table.in_schema(schema)));
         }
-        if !live.is_empty() {
+        for (number, name) in (1..).zip(BTreeSet::from_iter(live.iter().map(|table| &table.schema))) {
+            let suffix = if number == 1 {
+                String::new()
+            } else {
+                format!("{number}")
+            };
+            let replaced = format!("{schema}_replaced{suffix}");
             swap.statements.push(format!("CREATE SCHEMA {}", identifier(&replaced)));
-            swap.replaced_schema = Some(replaced.clone());
+            swap.replaced_schemas.insert(name.clone(), replaced);
         }
         let mut renames = Vec::new();
         for one in &source.tables {
             let name = one.table.quoted();
-            if live.contains(&one.table) {
+            if let Some(replaced) = swap.replaced(&one.table, &live) {
                 // A table with triggers cannot move to another schema.
                 swap.statements
                     .extend(one.triggers.iter().map(|trigger| trigger.drop_from(&one.table.schema)));
-                renames.push(format!("{name} TO {}", one.table.in_schema(&replaced).quoted()));
+                renames.push(format!("{name} TO {}", replaced.quoted()));
             }
             renames.push(format!("{} TO {name}", one.table.in_schema(schema).quoted()));
         }
@@ -95,6 +101,8 @@ impl Swap {
             Names::read(primary, source, schema).await?,
         );
         let added = swap.plan_drops(&source.foreign_keys, &present, &restored, &live);
+        let changed = restored.iter().copied().chain(added.iter().map(|key| &key.child));
+        swap.guards.push(guards::writable_schemas(changed));
         let mut own = Vec::new();
         for mut key in added {
             swap.plan_trial(&key, &restored, schema);
@@ -109,6 +117,15 @@ impl Swap {
         }
         swap.guards.push(guards::constraint_names(&source.tables, schema, &own));
         Ok(swap)
+    }
+
+    /// Where the swap puts the group's table, if it replaces that.
+    fn replaced(&self, table: &Table, live: &BTreeSet<Table>) -> Option<Table> {
+        let schema = self
+            .replaced_schemas
+            .get(&table.schema)
+            .filter(|_| live.contains(table))?;
+        Some(table.in_schema(schema))
     }
 
     /// A foreign key follows its renamed tables, on both of its ends. Returns the keys to add afterwards.
@@ -126,8 +143,8 @@ impl Swap {
             .filter(|key| live.contains(&key.child) || live.contains(&key.parent));
         self.guards.push(guards::keys(live, &Vec::from_iter(moving)));
         for key in present {
-            if let Some(replaced) = self.replaced_schema.as_ref().filter(|_| live.contains(&key.child)) {
-                self.statements.push(key.drop_from(&key.child.in_schema(replaced)));
+            if let Some(replaced) = self.replaced(&key.child, live) {
+                self.statements.push(key.drop_from(&replaced));
                 omitted.insert(describe(key));
             } else if live.contains(&key.parent) {
                 self.statements.push(key.drop_from(&key.child));
@@ -181,7 +198,7 @@ impl Swap {
                 if statement.starts_with("CREATE DEFINER") {
                     // The body can have semicolons, and end with a comment.
                     let statement = statement.trim_end_matches(';');
-                    format!("DELIMITER ;;\n{statement}\n;;\nDELIMITER ;\nSET sql_mode = '';\n")
+                    format!("DELIMITER ;;\n{statement}\n;;\nDELIMITER ;\nSET NAMES utf8mb4, sql_mode = '';\n")
                 } else {
                     format!("{statement};\n")
                 }
@@ -197,7 +214,7 @@ impl Swap {
     pub(super) fn instructions(&self, record: &Table) -> Vec<String> {
         let mut lines = Vec::new();
         // A rename to unused names needs no guard, and ASCII needs no character set.
-        let only_renames = self.replaced_schema.is_none() && self.triggers.is_empty() && self.foreign_keys.is_empty();
+        let only_renames = self.replaced_schemas.is_empty() && self.triggers.is_empty() && self.foreign_keys.is_empty();
         let text = self.statements.concat();
         if only_renames && text.is_ascii() && text.len() <= MAX_INLINE_BYTES {
             lines.push("Copy the rows that you need, or swap the tables in with these statements:".to_owned());
@@ -206,7 +223,7 @@ impl Swap {
             lines.extend([
                 "Copy the rows that you need, or stop the writes to these tables and swap them in, as root on the primary:".to_owned(),
                 format!("  mysql --default-character-set=utf8mb4 --raw --skip-column-names --execute 'SELECT script FROM {}' > swap.sql", record.quoted()),
-                "  mysql < swap.sql".to_owned(),
+                "  mysql --binary-mode --comments < swap.sql".to_owned(),
             ]);
         }
         if !self.triggers.is_empty() {
@@ -232,11 +249,9 @@ impl Swap {
                 listed(&self.omitted_keys)
             ));
         }
-        lines.extend(
-            self.replaced_schema.iter().map(|schema| {
-                format!("A swap moves the present tables, with all later changes, to the schema {schema}.")
-            }),
-        );
+        lines.extend(self.replaced_schemas.iter().map(|(name, schema)| {
+            format!("A swap moves the present tables of {name}, with all later changes, to the schema {schema}.")
+        }));
         lines.push(format!("Drop the schema {} when you no longer need it.", record.schema));
         lines
     }

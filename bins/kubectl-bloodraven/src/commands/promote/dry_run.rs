@@ -3,8 +3,10 @@
 //! The plugin needs no database password and no permission beyond annotating groups: the topology manager queries the
 //! servers and writes the result to the status.
 
+use bloodraven_failover::ownership::hold::summarize_holds;
 use bloodraven_types::annotation::PlannedFailoverRequest;
-use bloodraven_types::preflight::DryRun;
+use bloodraven_types::enums::Check;
+use bloodraven_types::preflight::{DryRun, Finding};
 
 use super::Promote;
 use crate::cluster::api::ApiServer;
@@ -16,12 +18,22 @@ use crate::output::{exit, render};
 /// Requests a dry run and prints the result. The exit code is 0 only if nothing would block the failover.
 pub(crate) async fn run(server: &ApiServer, options: &Promote, request: PlannedFailoverRequest) -> anyhow::Result<u8> {
     match request_dry_run(server, &options.group, request).await? {
-        DryRunOutcome::Completed(answer) => print(&answer, options.output),
+        DryRunOutcome::Completed(mut answer) => {
+            answer.findings.extend(find_hold(server, &options.group).await);
+            print(&answer, options.output)
+        }
         DryRunOutcome::TimedOut(limit) => {
             eprintln!("{}", timeout_message(limit));
             Ok(exit::UNAVAILABLE)
         }
     }
+}
+
+/// The topology manager does not read the deployment holds, and a user may not be allowed to.
+async fn find_hold(server: &ApiServer, name: &str) -> Option<Finding> {
+    let mut group = server.group(name).await.ok()?;
+    group.holds = server.active_holds(&group).await.ok()?;
+    Some(Finding::blocks(Check::Request, summarize_holds(&group)?.detail))
 }
 
 fn print(answer: &DryRun, output: Output) -> anyhow::Result<u8> {

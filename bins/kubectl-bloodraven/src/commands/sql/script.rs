@@ -23,7 +23,9 @@ pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Statement>> {
             let text = str::from_utf8(&bytes).with_context(|| {
                 format!("{name} is not UTF-8; convert it, and write binary values as mysqldump --hex-blob does")
             })?;
-            statements.extend(split(&name, &text.replace("\r\n", "\n"))?);
+            // Otherwise a file whose lines end with CR alone could be one comment.
+            let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
+            statements.extend(split(&name, &text.replace(line_end, "\n"))?);
         }
     }
     Ok(statements)
@@ -158,6 +160,16 @@ mod tests {
             assert_eq!(texts(&script), [statement, "DO 2"]);
         }
         assert!(texts("# nothing\n--").is_empty());
+    }
+
+    /// A comment ends at each kind of line end.
+    #[test]
+    fn every_line_end_is_understood() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for end in ["\n", "\r\n", "\r"] {
+            std::fs::write(&file, format!("-- a{end}DO 1;{end}")).unwrap();
+            assert_eq!(read(&[file.path().to_owned()]).unwrap().len(), 1, "{end:?}");
+        }
     }
 
     /// `DELIMITER` keeps the body of a stored program in one statement.

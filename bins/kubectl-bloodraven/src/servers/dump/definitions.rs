@@ -3,8 +3,8 @@
 use anyhow::Context as _;
 use bloodraven_mysql::Administrator;
 use bloodraven_mysql_admin::query::{self, ACCESS_DENIED, Row};
-use bloodraven_mysql_admin::table::Table;
 use bloodraven_mysql_admin::table::rows::SESSION_SETTINGS;
+use bloodraven_mysql_admin::table::{Table, printing};
 use bloodraven_types::source::provider::is_providers_table;
 use bloodraven_types::sql::{identifier, quoted, system_schemas};
 
@@ -27,6 +27,8 @@ pub(super) struct Object {
     pub(super) settings: Option<String>,
     /// The collation that its schema had when it was created, which its variables still use.
     pub(super) schema_collation: String,
+    /// The character set in which it was written.
+    client_character_set: String,
     pub(super) definition: String,
 }
 
@@ -72,10 +74,8 @@ impl Definitions {
                 format!(
                     "the source's account may not read {object}; GRANT SHOW VIEW, SELECT, TRIGGER, EVENT ON *.* to it"
                 )
-            } else if object.is_table() && object.may_have_lost_characters() {
-                format!(
-                    "MySQL may have replaced emoji with ? in the definition of {object}, which only a clone would keep"
-                )
+            } else if let Some(loss) = object.possible_loss() {
+                format!("MySQL may have {loss} in the definition of {object}, which only a clone would keep")
             } else {
                 return None;
             };
@@ -120,20 +120,11 @@ impl Object {
         Difference::new(format!("{}.{}", self.id.schema, self.id.name), problem)
     }
 
-    /// `SHOW CREATE TABLE` prints a character outside of utf8mb3 as one question mark in an ENUM or SET, and as four in an expression.
-    fn may_have_lost_characters(&self) -> bool {
-        let is_wide = ["utf8mb4", "utf16", "utf32", "gb18030"]
-            .iter()
-            .any(|charset| self.definition.contains(charset));
-        let mut lines = self
-            .definition
-            .lines()
-            .map(|line| line.split(" COMMENT").next().unwrap_or(line));
-        is_wide
-            && lines.any(|line| {
-                let members = line.split_once("` enum(").or(line.split_once("` set("));
-                line.contains("????") || members.is_some_and(|(_, members)| members.contains('?'))
-            })
+    fn possible_loss(&self) -> Option<&'static str> {
+        let in_table =
+            || printing::lost_emoji(&self.definition).or_else(|| printing::rounded_default(&self.definition));
+        let in_table = self.is_table().then(in_table).flatten();
+        in_table.or_else(|| printing::converted_literal(&self.definition, &self.client_character_set))
     }
 
     /// The object without the value of its `AUTO_INCREMENT` counter.
@@ -190,6 +181,7 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
             created: row.text("created").to_owned(),
             settings: None,
             schema_collation: String::new(),
+            client_character_set: String::new(),
             definition: String::new(),
         };
         // Without a current schema, the definition of a view names every schema.
@@ -200,6 +192,9 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
                 shown
                     .text("database collation")
                     .clone_into(&mut object.schema_collation);
+                shown
+                    .text("character_set_client")
+                    .clone_into(&mut object.client_character_set);
                 let names = ["sql_mode", "collation_connection", "time_zone"].into_iter();
                 let settings = names.filter(|name| !shown.text(name).is_empty() || *name == "sql_mode");
                 let settings = Vec::from_iter(settings.map(|name| format!("{name} = {}", quoted(shown.text(name)))));

@@ -106,7 +106,13 @@ impl Survey {
              SELECT 'encrypted' AS kind, CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables \
              WHERE create_options LIKE '%ENCRYPTION=_Y%' AND table_schema NOT IN {system}; \
              SELECT 'event' AS kind, CONCAT(event_schema, '.', event_name) AS name FROM information_schema.events \
-             WHERE status = 'ENABLED' AND event_schema NOT IN {system}"
+             WHERE status = 'ENABLED' AND event_schema NOT IN {system}; \
+             SELECT DISTINCT 'full-text' AS kind, CONCAT(table_schema, '.', table_name) AS name FROM information_schema.statistics \
+             WHERE index_type = 'FULLTEXT' AND table_schema NOT IN {system}; \
+             SELECT routine_schema AS kind, CONCAT(routine_schema, '.', routine_name) AS name FROM information_schema.routines \
+             WHERE routine_schema IN ('sys', 'mysql') AND definer <> 'mysql.sys@localhost'; \
+             SELECT 'sys' AS kind, CONCAT('sys.', table_name) AS name FROM information_schema.tables t LEFT JOIN information_schema.views \
+             USING (table_schema, table_name) WHERE table_schema = 'sys' AND table_name <> 'sys_config' AND NOT definer <=> 'mysql.sys@localhost'"
         );
         if accounts.is_some() {
             inventory.push_str("; SELECT 'user' AS kind, user AS name, host, plugin FROM mysql.user");
@@ -253,7 +259,27 @@ impl Survey {
             let detail = format!("the source's event scheduler is off, but the group's would run these events after the cutover: {events}");
             Obstacle::error(detail, "run ALTER EVENT … DISABLE there").named("event_scheduler")
         });
-        engines.into_iter().chain(dormant).collect()
+        let stopwords = self.names("full-text").map(|tables| {
+            let detail = format!("a dump builds the full-text indexes of {tables} with the server's stopwords");
+            let fix =
+                "if a session has built one with others, build it again after the cutover, or seed with --method clone";
+            Obstacle::from(Finding::note(detail).with_fix(fix)).for_dump()
+        });
+        // A managed service has its own routines in the schema `mysql`.
+        let in_mysql = self.list("mysql").into_iter().filter(|_| self.provider().is_none());
+        let misplaced = self.list("sys").into_iter().chain(in_mysql).map(|row| {
+            let name = row.text("name");
+            let detail = format!("a dump leaves out {name}, because it is in one of MySQL's own schemas");
+            Obstacle::error(detail, "move it to another schema there")
+                .named(name)
+                .for_dump()
+        });
+        engines
+            .into_iter()
+            .chain(dormant)
+            .chain(stopwords)
+            .chain(misplaced)
+            .collect()
     }
 
     /// Zones are equal if their offsets are. A statement in the binary log names the host's zone only as `SYSTEM`.

@@ -80,7 +80,43 @@ async fn a_discarded_tablespace_stops_no_restore() -> TestResult {
     let restored = restore(&stack, RestoreRequest::default()).await?;
     assert_warns(
         &restored,
-        "app.incoming has no rows, because its tablespace was discarded",
+        "app.incoming lacks the rows of a tablespace that was discarded",
+    );
+    Ok(stack.down().await?)
+}
+
+/// Expressions on a `TIMESTAMP` keep their results in another time zone than UTC. The swap of two schemas with equal constraint names
+/// completes, and changes nothing while a child is in a read-only schema.
+#[tokio::test(flavor = "multi_thread")]
+async fn expressions_and_several_schemas_are_restored() -> TestResult {
+    let mut options = options("zones").with_backup(Storage::Directory);
+    options.lab.mysqld_config.push("default_time_zone=+09:00".to_owned());
+    let stack = start(options).await?;
+    let root = async |statements: &str| as_root(&stack, IAD, &[statements]).await;
+    root("CREATE SCHEMA two; CREATE SCHEMA locked; USE app; \
+          CREATE TABLE 日 (id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP NULL, f FLOAT DEFAULT 1234567, UNIQUE ((DATE(at))), CONSTRAINT c CHECK (HOUR(at) <> 14)); \
+          INSERT INTO 日 (at) VALUES ('2026-03-01 23:00'), ('2026-03-02 01:00'); CREATE TABLE two.t (n INT, CONSTRAINT c CHECK (n > 0)); \
+          CREATE TABLE locked.child (id INT, FOREIGN KEY (id) REFERENCES app.日 (id)); ALTER SCHEMA locked READ ONLY = 1; \
+          SET collation_connection = latin1_swedish_ci; CREATE TRIGGER gone AFTER DELETE ON 日 FOR EACH ROW DO 0")
+    .await?;
+    stack.wait_until_archived().await?;
+    let output = run(
+        &stack,
+        "restore orders --table app.日 --table two.t --into restored_one",
+    )
+    .await?;
+    assert!(output.contains("rounded the default of a FLOAT"), "{output}");
+
+    let script = read_script(&stack).await?;
+    let executed = select(&stack, IAD, "@@gtid_executed").await?;
+    let refusal = root(&script).await.unwrap_err().to_string();
+    assert!(refusal.contains("READ ONLY = 0 for the schema locked"), "{refusal}");
+    assert_eq!(select(&stack, IAD, "@@gtid_executed").await?, executed);
+    root("ALTER SCHEMA locked READ ONLY = 0").await?;
+    root(&script).await?;
+    assert_eq!(
+        select(&stack, IAD, "id FROM app.日 WHERE DATE(at) = '2026-03-02'").await?,
+        "2"
     );
     Ok(stack.down().await?)
 }

@@ -52,8 +52,17 @@ async fn a_seed_refuses_before_it_changes_anything() -> TestResult {
     .await;
     unlogged("GRANT TRIGGER, EVENT ON *.* TO follower").await?;
     assert_seed_refused(&stack, &["--discard"], &["may not read the view app.seen"]).await;
+    unlogged("CREATE FUNCTION sys.helper() RETURNS INT RETURN 1").await?;
+    assert_seed_refused(&stack, &["--discard"], &["a dump leaves out sys.helper"]).await;
+    unlogged("DROP FUNCTION sys.helper; GRANT SHOW VIEW ON *.* TO follower; CREATE VIEW app.raw AS SELECT HEX(_latin1 0xE9) AS h").await?;
+    assert_seed_refused(
+        &stack,
+        &["--discard"],
+        &["bytes of a literal in the definition of the view app.raw"],
+    )
+    .await;
     unlogged(
-        "GRANT SHOW VIEW ON *.* TO follower; CREATE TABLE app.rules (`qualify` INT); \
+        "DROP VIEW app.raw; UPDATE mysql.user SET password_last_changed = FROM_UNIXTIME(1600000000) WHERE user = 'reader'; CREATE TABLE app.rules (`qualify` INT); \
          CREATE TRIGGER app.ruled AFTER DELETE ON app.rules FOR EACH ROW UPDATE rules SET qualify = 1; \
          CREATE VIEW app.stale AS SELECT * FROM app.places; ALTER TABLE app.places RENAME COLUMN p TO q",
     )
@@ -77,6 +86,8 @@ async fn a_seed_refuses_before_it_changes_anything() -> TestResult {
         .await?;
     let copied = "SELECT CONCAT_WS(',', n, ST_SRID(q), table_priv) FROM app.seen, app.places, mysql.tables_priv WHERE table_name = 'gone'";
     wait_for_value(&stack, &SITES, copied, "7,50000,Select").await?;
+    let age = "SELECT CAST(UNIX_TIMESTAMP(password_last_changed) AS CHAR) FROM mysql.user WHERE user = 'reader'";
+    wait_for_value(&stack, &SITES, age, "1600000000").await?;
     Ok(stack.down().await?)
 }
 

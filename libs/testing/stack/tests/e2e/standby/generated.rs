@@ -83,6 +83,7 @@ impl Random {
         ((mixed ^ (mixed >> 31)) % limit as u64) as usize
     }
 
+    #[expect(clippy::indexing_slicing, reason = "the index is below the length")]
     fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.below(items.len())]
     }
@@ -245,13 +246,8 @@ fn assert_same(found: &[String], expected: &[String], context: &str) {
         let short = |line: &String| String::from_iter(line.chars().take(600));
         Vec::from_iter(lines.iter().skip(first.saturating_sub(3)).take(10).map(short))
     };
-    if let Some(first) = first {
-        panic!(
-            "{context} has {:#?} instead of {:#?}",
-            excerpt(found, first),
-            excerpt(expected, first)
-        );
-    }
+    let excerpts = first.map(|first| [excerpt(found, first), excerpt(expected, first)]);
+    assert!(excerpts.is_none(), "{context}, found and expected: {excerpts:#?}");
     assert_eq!(found.len(), expected.len(), "{context}");
 }
 

@@ -71,8 +71,10 @@ async fn assert_seed_refused(stack: &Stack, arguments: &[&str], texts: &[&str]) 
     let refusal = stack
         .seed(arguments)
         .await
-        .expect_err("the seed has succeeded")
-        .to_string();
+        .err()
+        .map(|error| error.to_string())
+        .unwrap_or_default();
+    assert!(!refusal.is_empty(), "the seed has succeeded");
     for text in texts {
         assert!(refusal.contains(text), "no {text:?} in: {refusal}");
     }

@@ -45,7 +45,7 @@ struct Imitation {
 /// An application moves off RDS for MySQL, which keeps no binary logs and has `binlog_format=MIXED`.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_moves_off_rds() -> TestResult {
-    move_off(&Imitation {
+    Box::pin(move_off(&Imitation {
         series: Series::CHART,
         settings: &[
             "binlog_format=MIXED",
@@ -60,14 +60,14 @@ async fn an_application_moves_off_rds() -> TestResult {
             ("binlog_format=MIXED", "SET GLOBAL binlog_format = ROW"),
             ("retention of binary logs is zero", "DO 0"),
         ],
-    })
+    }))
     .await
 }
 
 /// An application moves off Aurora, whose master role ignores `read_only` and whose accounts have `mysql_native_password`.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_moves_off_aurora() -> TestResult {
-    move_off(&Imitation {
+    Box::pin(move_off(&Imitation {
         series: Series::OLDEST,
         settings: &["default_authentication_plugin=mysql_native_password", "sql_mode="],
         setup: AMAZON,
@@ -78,14 +78,14 @@ async fn an_application_moves_off_aurora() -> TestResult {
             ("rds_set_configuration", "DO 0"),
             ("read_only does not stop 'app'@'%', 'master'@'%'", "DO 0"),
         ],
-    })
+    }))
     .await
 }
 
 /// An application moves off Cloud SQL, where every account ignores `read_only` and `root` has no password.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_moves_off_cloud_sql() -> TestResult {
-    move_off(&Imitation {
+    Box::pin(move_off(&Imitation {
         series: Series::OLDEST,
         settings: &["partial_revokes=ON", "skip_name_resolve=ON"],
         setup: "CREATE USER root@'::1', cloudsqlimport@localhost, cloudsqlreplica IDENTIFIED BY RANDOM PASSWORD, cloudiamgroup, root; \
@@ -97,14 +97,14 @@ async fn an_application_moves_off_cloud_sql() -> TestResult {
         heartbeat: "REPLACE INTO mysql.heartbeat VALUES (1, NOW(6))",
         later_account: "cloudsqloneshot",
         obstacles: &[("read_only does not stop 'app'@'%', 'master'@'%', 'root'@'%'", "DO 0")],
-    })
+    }))
     .await
 }
 
 /// An application moves off Azure, which keeps no binary logs, ignores the case of names and adds primary keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_moves_off_azure() -> TestResult {
-    move_off(&Imitation {
+    Box::pin(move_off(&Imitation {
         series: Series::CHART,
         settings: &[
             "lower_case_table_names=1",
@@ -120,7 +120,7 @@ async fn an_application_moves_off_azure() -> TestResult {
             "retention of binary logs is zero",
             "SET GLOBAL binlog_expire_logs_seconds = 604800",
         )],
-    })
+    }))
     .await
 }
 

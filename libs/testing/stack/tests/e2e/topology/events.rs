@@ -45,6 +45,12 @@ async fn events_fire_only_on_the_primary() -> TestResult {
 
     wait_for_event_rows(&stack, "iad").await?;
     fail_over_to(&stack, "iad", "pdx").await?;
+    wait_for_recorded_events(&stack, "pdx", &["app.ofroot", "app.tick"]).await?;
+    fail_over_to(&stack, "pdx", "iad").await?;
+    wait_for_recorded_events(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
+
+    as_root(&stack, "iad", &["DROP ROLE bloodraven_kill"]).await?;
+    fail_over_to(&stack, "iad", "pdx").await?;
     wait_for_recorded_events(&stack, "pdx", &["app.tick"]).await?;
     fail_over_to(&stack, "pdx", "iad").await?;
     wait_for_recorded_events(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
