@@ -3,10 +3,50 @@
 use std::time::Duration;
 
 use bloodraven_crd::{API_GROUP, KIND, PLURAL};
+use bloodraven_types::group::ClaimKind;
 use bloodraven_types::time::{ConfigDuration, Timestamp};
 use bloodraven_types::{names, time_input};
+use clap::ValueEnum;
 
 use crate::clock;
+
+/// The purpose of a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Kind {
+    /// An ordered update.
+    Update,
+    /// An in-place restore.
+    Restore,
+    /// A bootstrap.
+    Bootstrap,
+    /// A keyring rotation.
+    KeyringRotation,
+    /// The recovery of a replica.
+    Recovery,
+    /// A cache snapshot upgrade.
+    DragonflyUpgrade,
+}
+
+impl Kind {
+    /// Converts to the kind that is stored in the group's status.
+    pub(crate) const fn to_claim_kind(self) -> ClaimKind {
+        match self {
+            Self::Update => ClaimKind::Update,
+            Self::Restore => ClaimKind::Restore,
+            Self::Bootstrap => ClaimKind::Bootstrap,
+            Self::KeyringRotation => ClaimKind::KeyringRotation,
+            Self::Recovery => ClaimKind::Recovery,
+            Self::DragonflyUpgrade => ClaimKind::DragonflyUpgrade,
+        }
+    }
+
+    /// The value of `--kind` that selects this kind.
+    pub(crate) fn as_argument(self) -> String {
+        self.to_possible_value()
+            .map(|word| word.get_name().to_owned())
+            .unwrap_or_default()
+    }
+}
 
 pub(crate) fn parse_namespace(text: &str) -> Result<String, String> {
     names::namespace_problem(text).map_or_else(|| Ok(text.to_owned()), |problem| Err(problem.to_owned()))

@@ -108,7 +108,7 @@ pub(crate) async fn run(server: &ApiServer, options: &Choose) -> anyhow::Result<
             println!("follow it with: {}", plugin!(group.key, "status"));
             return Ok(Attempt::Done(exit::SUCCESS));
         }
-Ok(Attempt::Conflict)
+        Ok(Attempt::Conflict)
     }).await
 }
 

@@ -10,9 +10,9 @@ use clap::Args;
 
 use crate::cluster::api::{ApiServer, WriteOutcome};
 use crate::cluster::update::Attempt;
-use crate::operations::claim::{Kind, acquire};
+use crate::operations::claim::acquire;
 use crate::output::exit::{self, report_error};
-use crate::values::{parse_duration, parse_group};
+use crate::values::{Kind, parse_duration, parse_group};
 
 /// `claim`.
 #[derive(Debug, Args)]
@@ -92,7 +92,7 @@ pub(crate) async fn release(server: &ApiServer, options: &Release) -> anyhow::Re
             println!("released the claim of {} for {kind} (epoch {})", group.key, claim.epoch);
             return Ok(Attempt::Done(exit::SUCCESS));
         }
-Ok(Attempt::Conflict)
+        Ok(Attempt::Conflict)
     }).await
 }
 

@@ -10,55 +10,16 @@
 
 use anyhow::Context as _;
 use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
-use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group, plugin};
-use clap::ValueEnum;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::clock;
 use crate::cluster::api::{ApiServer, WriteOutcome};
 use crate::cluster::update::Attempt;
+use crate::values::Kind;
 
 /// Leaves time to repeat a renewal that fails.
 const RENEWALS_PER_TTL: u32 = 5;
-
-/// The purpose of a claim.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
-    /// An ordered update.
-    Update,
-    /// An in-place restore.
-    Restore,
-    /// A bootstrap.
-    Bootstrap,
-    /// A keyring rotation.
-    KeyringRotation,
-    /// The recovery of a replica.
-    Recovery,
-    /// A cache snapshot upgrade.
-    DragonflyUpgrade,
-}
-
-impl Kind {
-    /// Converts to the kind that is stored in the group's status.
-    pub(crate) const fn to_claim_kind(self) -> ClaimKind {
-        match self {
-            Self::Update => ClaimKind::Update,
-            Self::Restore => ClaimKind::Restore,
-            Self::Bootstrap => ClaimKind::Bootstrap,
-            Self::KeyringRotation => ClaimKind::KeyringRotation,
-            Self::Recovery => ClaimKind::Recovery,
-            Self::DragonflyUpgrade => ClaimKind::DragonflyUpgrade,
-        }
-    }
-
-    /// The value of `--kind` that selects this kind.
-    pub(crate) fn as_argument(self) -> String {
-        self.to_possible_value()
-            .map(|word| word.get_name().to_owned())
-            .unwrap_or_default()
-    }
-}
 
 /// Acquires or renews the claim. Returns the group as it was before the write, or the reason for the refusal.
 pub(crate) async fn acquire(
@@ -185,6 +146,7 @@ mod tests {
     use std::time::Duration;
 
     use axum::http::{Method, StatusCode};
+    use bloodraven_types::group::ClaimKind;
     use serde_json::{Value, json};
 
     use super::*;

@@ -9,7 +9,7 @@ use bloodraven_prerequisites::{Action, Finding, Need, Sql, Step, Survey, find_gu
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group};
 
-use super::claim::{Kind, release_if_held, while_renewing};
+use super::claim::{release_if_held, while_renewing};
 use crate::clock;
 use crate::cluster::api::{ApiServer, WriteOutcome};
 use crate::output::exit::{self, report_error};
@@ -20,6 +20,7 @@ use crate::servers::execute::{
     DISABLE_BINLOG, OFFLINE_STATEMENTS, ONLINE_STATEMENTS, REFENCE_STATEMENTS, StepExecutor, UNFENCE_STATEMENTS,
 };
 use crate::servers::passwords::{self, Administrator, KnownAccounts};
+use crate::values::Kind;
 
 /// How long to wait for the claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! General exit codes. [`crate::operations::promotion::ending::RunResult::exit_code`] has those for the outcomes of a run.
+//! General exit codes. [`crate::output::ending::RunResult::exit_code`] has those for the outcomes of a run.
 
 use bloodraven_prerequisites::{Finding, Severity, worst_severity};
 

@@ -3,6 +3,7 @@
 #[macro_use]
 pub(crate) mod terminal;
 
+pub(crate) mod ending;
 pub(crate) mod exit;
 pub(crate) mod format;
 pub(crate) mod progress;

@@ -34,6 +34,6 @@ pub(super) async fn forget(server: &ApiServer, name: &str) -> Result<u8> {
             println!("{} is no longer backed up; the archive {url} is unchanged", group.key);
             return Ok(Attempt::Done(exit::SUCCESS));
         }
-Ok(Attempt::Conflict)
+        Ok(Attempt::Conflict)
     }).await
 }

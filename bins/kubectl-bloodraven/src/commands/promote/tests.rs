@@ -7,9 +7,9 @@ use serde_json::json;
 use crate::cluster::queries::held_run;
 use crate::commands::cancel::{Withdrawal, plan_withdrawal};
 use crate::fixture::{Fixture, RUN};
-use crate::operations::promotion::ending::RunResult;
 use crate::operations::promotion::follow::{RunTracker, Step};
 use crate::operations::promotion::request::{Decision, PreviousRun, build_request, validate_request};
+use crate::output::ending::RunResult;
 
 fn decide(fixture: &Fixture, target: &str) -> Decision {
     validate_request(&fixture.group(), &build_request(target, None, None).unwrap())

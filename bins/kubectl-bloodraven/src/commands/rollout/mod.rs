@@ -27,15 +27,14 @@ use self::plan::{Step, VACATE_PERIOD, controller_time, is_left_out, next_step};
 use crate::clock;
 use crate::cluster::api::{ApiServer, WriteOutcome};
 use crate::cluster::pods;
-use crate::operations::claim::{self, Kind};
 use crate::operations::promotion::request::build_request;
-use crate::operations::{preparation, promotion};
+use crate::operations::{claim, preparation, promotion};
 use crate::output::exit::{self, report_error};
 use crate::output::progress::print_progress;
 use crate::output::render::durability::describe_lone_period;
 use crate::servers::args::Access;
 use crate::servers::passwords::{self, Administrator};
-use crate::values::{parse_duration, parse_group};
+use crate::values::{Kind, parse_duration, parse_group};
 
 /// How often the group and its pods are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

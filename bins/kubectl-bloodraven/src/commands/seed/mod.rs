@@ -31,7 +31,7 @@ use clap::{Args, ValueEnum};
 use self::site::{Closed, Site};
 use crate::cluster::api::ApiServer;
 use crate::cluster::wait::{RESPONSE_TIMEOUT, wait_for};
-use crate::operations::claim::{self, Kind};
+use crate::operations::claim;
 use crate::output::exit::{self, report_error};
 use crate::output::progress::print_progress;
 use crate::output::render::summaries::describe_source;
@@ -43,7 +43,7 @@ use crate::servers::passwords::{self, Credentials};
 use crate::servers::route::check_addresses;
 use crate::servers::source::obstacles::{Obstacle, Survey};
 use crate::servers::source::{ServerFacts, Source, values};
-use crate::values::parse_group;
+use crate::values::{Kind, parse_group};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -5,8 +5,8 @@ use bloodraven_types::enums::Phase;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, ObjectUid, RunId, SiteName, Timestamp};
 
-use super::ending::RunResult;
 use super::request::PreviousRun;
+use crate::output::ending::RunResult;
 
 /// Tracks the run that a request starts.
 #[derive(Debug)]

@@ -1,6 +1,5 @@
 //! Requests a planned failover, and follows it to its end.
 
-pub(crate) mod ending;
 pub(crate) mod follow;
 pub(crate) mod request;
 
@@ -13,12 +12,12 @@ use bloodraven_types::enums::EventReason;
 use bloodraven_types::{Group, Timestamp, plugin};
 use futures::{Stream, StreamExt as _};
 
-use self::ending::RunResult;
 use self::follow::{RunTracker, Step};
 use self::request::{Decision, validate_request};
 use crate::clock;
 use crate::cluster::api::{ApiServer, NewestEvent, WriteOutcome};
 use crate::cluster::update::{Attempt, retry_conflicts};
+use crate::output::ending::RunResult;
 use crate::output::exit::{self, report_error};
 use crate::output::progress::print_progress;
 use crate::output::render::cache_problem;

@@ -8,7 +8,7 @@ use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
 use bloodraven_types::{Group, PlannedFailover, RunId, SiteName, plugin};
 
-use super::ending::RunResult;
+use crate::output::ending::RunResult;
 
 /// The result of validating a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

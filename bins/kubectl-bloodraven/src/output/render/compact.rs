@@ -11,7 +11,7 @@ use super::emergency::loss_rows;
 use super::formatting::{duration_between, list, or_placeholder, outage_row};
 use super::list::latest_emergency;
 use super::waterfall::{Waterfall, history};
-use crate::operations::promotion::ending::RunResult;
+use crate::output::ending::RunResult;
 
 const HISTORY_ROWS: usize = 2;
 pub(super) const OPERATION_ROWS: usize = 3;

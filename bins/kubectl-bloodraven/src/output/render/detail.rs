@@ -19,7 +19,7 @@ use super::timeline::timeline;
 use super::waterfall::{Waterfall, history};
 use super::{Columns, backup, compact, hold_suffix};
 use crate::cluster::snapshot::GroupSnapshot;
-use crate::operations::promotion::ending::RunResult;
+use crate::output::ending::RunResult;
 use crate::output::verdict::{Level, Verdict};
 
 /// Renders the output of `status <group>`. A healthy group gets the compact form, unless the output is wide.

@@ -8,7 +8,7 @@ use super::columns::table;
 use super::formatting::{PLACEHOLDER, age, ago, or_placeholder};
 use super::{Columns, hold_suffix};
 use crate::cluster::snapshot::GroupSnapshot;
-use crate::operations::promotion::ending::RunResult;
+use crate::output::ending::RunResult;
 
 /// Renders a row for each group. `PHASE` and `OUTCOME` are those of the latest run of either kind, and `SITES` is
 /// reachable sites out of all sites.

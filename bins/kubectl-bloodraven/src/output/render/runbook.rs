@@ -9,7 +9,7 @@ use bloodraven_types::runbook::Section;
 use bloodraven_types::{Group, SiteState, Timestamp};
 
 use crate::cluster::queries::writable_sites;
-use crate::operations::promotion::ending::RunResult;
+use crate::output::ending::RunResult;
 
 /// Runbook links for alerts that have no corresponding Event.
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::columns::{columns, table};
 use super::formatting::{ago, list, or_placeholder};
-use crate::operations::promotion::ending::RunResult;
+use crate::output::ending::RunResult;
 
 /// The span before an emergency failover's first phase.
 const DETECTION: &str = "Detection";

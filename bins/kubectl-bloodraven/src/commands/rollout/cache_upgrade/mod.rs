@@ -16,8 +16,9 @@ use super::plan::{Step, cache_status};
 use super::{CLAIM_TTL, POLL_INTERVAL, Rollout, claimant, emit_event};
 use crate::cluster::api::ApiServer;
 use crate::cluster::pods::protected_caches;
-use crate::operations::claim::{self, Kind};
+use crate::operations::claim;
 use crate::output::progress::print_progress;
+use crate::values::Kind;
 
 /// How long the dragonfly promoter may take to start, beyond its poll interval.
 const PROMOTER_TIMEOUT: Duration = Duration::from_secs(20);

@@ -34,7 +34,7 @@ use super::staleness::{describe_absent, describe_ended_lease, unmanaged_warning}
 use super::waterfall::Waterfall;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::queries::{is_awaiting_probe, writable_sites};
-use crate::operations::promotion::ending::RunResult;
+use crate::output::ending::RunResult;
 use crate::output::verdict::describe_overdue_phase;
 
 /// Whether to explain a planned failover that no longer affects the group.

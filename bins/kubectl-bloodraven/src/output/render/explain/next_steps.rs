@@ -11,8 +11,8 @@ use clap::ValueEnum as _;
 
 use crate::cluster::last_site;
 use crate::cluster::liveness::Liveness;
-use crate::operations::claim::Kind;
 use crate::output::render::staleness::describe_stale_status;
+use crate::values::Kind;
 
 const MANUAL_UNFENCE: &str = "k8s/runbook.md#make-a-fenced-primary-writable";
 
