@@ -13,8 +13,10 @@ impl WorldState {
     /// What the topology manager reads from the source.
     pub(crate) fn describe_source(&self, seen: ServerObservation) -> SourceObservation {
         let mut source = SourceObservation::new(seen.server_uuid, "8.4.2".to_owned());
-        source.read_only = seen.read_only || self.has_mutant(Mutant::SourceTakenForReadOnly);
-        (source.super_read_only, source.is_replica) = (seen.super_read_only, !seen.channels.is_empty());
+        let is_mistaken = self.has_mutant(Mutant::SourceTakenForReadOnly);
+        source.read_only = seen.read_only || is_mistaken;
+        source.super_read_only = seen.super_read_only || is_mistaken;
+        source.is_replica = !seen.channels.is_empty();
         let executed: GtidSet = seen.gtid_executed.parse().unwrap_or_default();
         let head = standby::head(self.api.group()).and_then(|head| self.servers.get(head));
         source.gtid_executed = match head {
