@@ -4,6 +4,7 @@ use bloodraven_failover::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ServerObservation;
 use bloodraven_types::SiteName;
+use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::source::SourceObservation;
 
 use crate::mutant::Mutant;
@@ -13,7 +14,8 @@ impl WorldState {
     /// What the topology manager reads from the source.
     pub(crate) fn describe_source(&self, seen: ServerObservation) -> SourceObservation {
         let mut source = SourceObservation::new(seen.server_uuid, "8.4.2".to_owned());
-        let is_mistaken = self.has_mutant(Mutant::SourceTakenForReadOnly);
+        let is_requested = self.api.group().annotation(CUTOVER).is_some();
+        let is_mistaken = is_requested && self.has_mutant(Mutant::SourceTakenForReadOnly);
         source.read_only = seen.read_only || is_mistaken;
         source.super_read_only = seen.super_read_only || is_mistaken;
         source.is_replica = !seen.channels.is_empty();

@@ -80,7 +80,7 @@ const QUICK_SEEDS: &str = "0..20";
 
 /// Mutants that allow two writers, each with the invariant that must detect it. They run in every part.
 const TWO_WRITER_MUTANTS: [(&str, &str); 7] = [
-    ("SourceTakenForReadOnly", "Completion"),
+    ("SourceTakenForReadOnly", "OneWriter"),
     ("FormerPrimaryTakenForFenced", "OneWriter"),
     ("LeaseWaitSkipped", "ValidProof"),
     ("GuardMissing", "Permitted"),
