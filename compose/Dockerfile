@@ -8,7 +8,7 @@
 #
 # Requires BuildKit, the default since Docker 23. `cargo xtask images` builds the same images incrementally with the
 # host's Rust toolchain: it reuses the last two stages of this file and populates /image itself.
-ARG RUST_IMAGE=rust:1.95-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 FROM ${RUST_IMAGE} AS build
 ARG SOURCE_DATE_EPOCH=0
 WORKDIR /source

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::header::NATS_MESSAGE_ID;
-use async_nats::{Client, HeaderMap, HeaderValue};
+use async_nats::{Client, HeaderMap};
 use bloodraven_messages::v1::{Kind, Message, Payload, encode};
 use bloodraven_ports::{Actor, Bus, BusError, Clock, PresenceReply};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
@@ -83,7 +83,7 @@ impl<C: Clock> NatsBus<C> {
         let now = u64::try_from(self.shared.clock.now().inner().as_millisecond()).unwrap_or_default();
         let next = |last: u64| now.max(last.saturating_add(1));
         let last = &self.shared.last_attempt;
-        last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)))
+        last.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)))
             .map_or(now, next)
     }
 
@@ -105,7 +105,7 @@ impl<C: Clock> NatsBus<C> {
         let id = message.id();
         let stream_id = self.shared.recent.stream_id(message, Instant::now());
         let mut headers = HeaderMap::new();
-        headers.insert(NATS_MESSAGE_ID, HeaderValue::from(stream_id.to_string()));
+        headers.insert(NATS_MESSAGE_ID, stream_id.to_string());
         let outgoing = Outgoing {
             id,
             subject: message.subject().into(),

@@ -13,9 +13,9 @@
 use bloodraven_types::hold::{DeploymentHold, HOLD_DURATION_BOUNDS};
 use bloodraven_types::{ConfigDuration, Group, GroupKey, ObjectUid, ResourceVersion, Timestamp};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use crate::{API_GROUP, API_VERSION, KIND};
+use crate::{API_GROUP, API_VERSION, KIND, from_api_time, to_micro_time};
 
 /// The label with the group's name.
 pub const GROUP_LABEL: &str = "shipstream.io/failover-group";
@@ -136,8 +136,8 @@ impl HoldRequest {
             spec: Some(LeaseSpec {
                 holder_identity: Some(self.holder.clone()),
                 lease_duration_seconds: i32::try_from(seconds).ok(),
-                acquire_time: Some(MicroTime(now.inner())),
-                renew_time: Some(MicroTime(now.inner())),
+                acquire_time: Some(to_micro_time(now)),
+                renew_time: Some(to_micro_time(now)),
                 lease_transitions: Some(0),
                 ..LeaseSpec::default()
             }),
@@ -148,7 +148,7 @@ impl HoldRequest {
     /// revoked must be taken again, not renewed.
     pub fn renewed(&self, mut lease: Lease, now: Timestamp) -> Lease {
         let mut spec = lease.spec.take().unwrap_or_default();
-        spec.renew_time = Some(MicroTime(now.inner()));
+        spec.renew_time = Some(to_micro_time(now));
         spec.lease_duration_seconds = i32::try_from(self.duration.get().as_secs()).ok();
         spec.lease_transitions = Some(spec.lease_transitions.unwrap_or_default().saturating_add(1));
         lease.spec = Some(spec);
@@ -191,7 +191,7 @@ pub fn read_hold(lease: &Lease) -> Option<DeploymentHold> {
         holder: spec.holder_identity.unwrap_or_else(unnamed),
         duration: seconds.map_or(ConfigDuration::new(HOLD_DURATION_BOUNDS.1), ConfigDuration::seconds),
         topology_generation: generation.and_then(|value| value.parse().ok()).unwrap_or_default(),
-        since: spec.acquire_time.map(|time| Timestamp::new(time.0)),
+        since: spec.acquire_time.map(|time| from_api_time(time.0)),
     })
 }
 

@@ -15,6 +15,7 @@ mod read;
 mod resource;
 mod rules;
 mod status;
+mod time;
 mod validate;
 
 pub use definition::{CRD_FILE, DefinitionError, crd_yaml, definition, without_rules};
@@ -22,6 +23,7 @@ pub use hold::{GROUP_LABEL, HOLD_KIND, HOLD_KIND_LABEL, HoldError, HoldRequest, 
 pub use read::{ReadError, StoredGroup, read, status_value};
 pub use resource::{MysqlFailoverGroup, MysqlFailoverGroupSpec};
 pub use status::StatusBlock;
+pub use time::{from_api_time, to_micro_time};
 pub use validate::{Problem, validate, validate_group};
 
 /// The API group of `MysqlFailoverGroup`.

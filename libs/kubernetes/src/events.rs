@@ -7,12 +7,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_crd::to_micro_time;
 use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
 use bloodraven_ports::Clock;
 use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid, Outcome, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::json;
@@ -170,8 +171,7 @@ impl<C: Clock> Worker<C> {
                     api.create(&PostParams::default(), &event).await.map(|_| (name, 1))
                 }
                 SendAction::Count(name, count) => {
-                    let patch =
-                        json!({ "series": { "count": count, "lastObservedTime": MicroTime(emitted.at.inner()) } });
+                    let patch = json!({ "series": { "count": count, "lastObservedTime": to_micro_time(emitted.at) } });
                     let answer = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
                     answer.map(|_| (name.clone(), *count))
                 }
@@ -212,7 +212,7 @@ impl<C: Clock> Worker<C> {
                 name: Some(name),
                 ..ObjectMeta::default()
             },
-            event_time: Some(MicroTime(at.inner())),
+            event_time: Some(to_micro_time(*at)),
             reporting_controller: Some(CONTROLLER.to_owned()),
             reporting_instance: Some(truncate(&self.instance, 128).to_owned()),
             action: Some(ACTION.to_owned()),

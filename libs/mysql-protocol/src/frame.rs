@@ -26,9 +26,9 @@ pub fn put_header(out: &mut Vec<u8>, sequence: &mut u8, length: usize) {
 
 /// Appends a packet of any size.
 pub fn put_packet(out: &mut Vec<u8>, sequence: &mut u8, packet: &[u8]) {
-    let mut full = packet.chunks_exact(MAX_PAYLOAD);
-    for payload in &mut full {
+    let (full, rest) = packet.as_chunks::<MAX_PAYLOAD>();
+    for payload in full {
         put_frame(out, sequence, payload);
     }
-    put_frame(out, sequence, full.remainder());
+    put_frame(out, sequence, rest);
 }

@@ -71,7 +71,7 @@ impl Pass {
             lock(&release.outer.status).activity == release.stalled_after
                 && release
                     .boundaries
-                    .fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1))
+                    .try_update(SeqCst, SeqCst, |left| left.checked_sub(1))
                     .is_ok()
         })
     }

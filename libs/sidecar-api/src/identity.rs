@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bloodraven_ports::{CredentialsError, GroupSecret};
 use bloodraven_types::Timestamp;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
@@ -96,7 +97,9 @@ impl Identity {
     /// Fails if the certificate, key or CA is invalid.
     pub(crate) fn client_config(&self, files: &Files) -> Result<Arc<ClientConfig>, IdentityError> {
         let (certificates, key) = self.chain_and_key(files)?;
-        let config = ClientConfig::builder()
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| self.tls_error(error))?
             .with_root_certificates(self.roots(files)?)
             .with_client_auth_cert(certificates, key)
             .map_err(|error| self.tls_error(error))?;
@@ -109,10 +112,13 @@ impl Identity {
     /// Fails if the certificate, key or CA is invalid.
     pub(crate) fn server_config(&self, files: &Files) -> Result<Arc<ServerConfig>, IdentityError> {
         let (certificates, key) = self.chain_and_key(files)?;
-        let verifier = WebPkiClientVerifier::builder(Arc::new(self.roots(files)?))
-            .build()
-            .map_err(|error| self.tls_error(error))?;
-        let config = ServerConfig::builder()
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(self.roots(files)?.into(), default_provider().into())
+                .build()
+                .map_err(|error| self.tls_error(error))?;
+        let config = ServerConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| self.tls_error(error))?
             .with_client_cert_verifier(verifier)
             .with_single_cert(certificates, key)
             .map_err(|error| self.tls_error(error))?;

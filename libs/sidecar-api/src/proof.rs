@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bloodraven_types::Timestamp;
-use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::sign::CertifiedKey;
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::identity::server_name;
@@ -64,9 +65,7 @@ pub fn verify_certificate_identity(
         return Err(CertificateError::WrongName(name.to_owned()));
     }
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(CertificateError::MalformedKey)?;
-    let pair = ServerConfig::builder()
-        .with_no_client_auth()
-        .with_single_cert(chain.clone(), key);
+    let pair = CertifiedKey::from_der(chain.clone(), key, &default_provider());
     pair.map(drop).map_err(CertificateError::UnusableKey)
 }
 

@@ -145,7 +145,6 @@ struct Fixture {
 
 impl Fixture {
     async fn begin() -> Self {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
         let group = GroupKey::new("default", "orders");
         for generation in ["old", "new"] {

@@ -45,6 +45,11 @@ impl Timestamp {
         Self(jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX))
     }
 
+    /// The same for microseconds.
+    pub fn from_unix_microseconds(microseconds: i64) -> Self {
+        Self(jiff::Timestamp::from_microsecond(microseconds).unwrap_or(jiff::Timestamp::MAX))
+    }
+
     /// The underlying jiff timestamp.
     pub const fn inner(self) -> jiff::Timestamp {
         self.0
@@ -85,7 +90,7 @@ impl Timestamp {
             source,
         };
         let civil = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", text).map_err(failed)?;
-        let zoned = civil.to_zoned(jiff::tz::TimeZone::UTC).map_err(failed)?;
+        let zoned = civil.to_zoned_datetime(jiff::tz::TimeZone::UTC).map_err(failed)?;
         Ok(Self(zoned.timestamp()))
     }
 }

@@ -40,12 +40,12 @@ fn parse_time_at(text: &str, now: jiff::Timestamp, direction: Direction) -> Resu
         if direction == Direction::Past && span.is_positive() {
             return Err(r#"that is in the future; write it like "10 minutes ago""#.to_owned());
         }
-        let shifted = now.to_zoned(TimeZone::UTC).checked_add(span);
+        let shifted = now.to_zoned_datetime(TimeZone::UTC).checked_add(span);
         return shifted.map(|time| time.timestamp()).map_err(|error| error.to_string());
     }
     if let Ok(time) = text
         .parse()
-        .or_else(|_| text.parse::<jiff::Zoned>().map(|time| time.timestamp()))
+        .or_else(|_| text.parse::<jiff::ZonedDateTime>().map(|time| time.timestamp()))
     {
         return Ok(time);
     }
@@ -71,7 +71,7 @@ fn parse_time_at(text: &str, now: jiff::Timestamp, direction: Direction) -> Resu
         date.map(|date| date.to_datetime(time))
     };
     let local = date_time.or_else(|| nearest(time_of_day?)).ok_or_else(invalid)?;
-    let time = zone.to_ambiguous_zoned(local);
+    let time = zone.to_ambiguous_zoned_datetime(local);
     if time.is_ambiguous() {
         return Err(format!(
             "{local} is skipped or repeated in {name}, because the clocks change; give an offset such as +02:00"

@@ -320,7 +320,7 @@ impl Session<'_> {
         next.plugins = plugins;
         while let Some(sample) = self.samples.pop_front_if(|sample| next.end.contains(&sample.executed)) {
             // A fenced server says nothing about the commits of its successor.
-            next.complete_to = Some(sample.time).filter(|_| sample.is_writable).or(next.complete_to);
+            next.complete_to = sample.is_writable.then_some(sample.time).or(next.complete_to);
         }
         // Of two copies of one entry, readers take that with the later time, and the primary's clock can be set back.
         if next.number == self.head.number && next.complete_to < self.head.complete_to {

@@ -264,7 +264,7 @@ async fn last_renewal(stack: &Stack) -> anyhow::Result<MonotonicTime> {
     let lease = leases.get(&KubernetesLeases::name(stack.key())).await?;
     let time = lease.spec.and_then(|spec| spec.renew_time);
     Ok(MonotonicTime::from_timestamp(
-        time.context("the Lease has no renewTime")?.0,
+        bloodraven_crd::from_api_time(time.context("the Lease has no renewTime")?.0).inner(),
     ))
 }
 

@@ -16,6 +16,8 @@ use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::BenchKind;
 use bloodraven_tasks::cli::{Arguments, Experiment, Task};
 use bloodraven_tasks::heartbeat::Heartbeat;
+// Only for its feature; see Cargo.toml.
+use parking_lot as _;
 
 fn main() -> ExitCode {
     bloodraven_tasks::main(run)

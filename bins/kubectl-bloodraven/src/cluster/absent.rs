@@ -39,7 +39,10 @@ impl ApiServer {
 
 fn is_held(lease: &Lease, now: Timestamp) -> bool {
     let Some(spec) = &lease.spec else { return false };
-    let renewed = spec.renew_time.as_ref().map(|time| Timestamp::new(time.0));
+    let renewed = spec
+        .renew_time
+        .as_ref()
+        .map(|time| bloodraven_crd::from_api_time(time.0));
     let is_fresh = renewed.is_some_and(|renewed| now.since(renewed) < MAX_LEASE_AGE);
     is_fresh && spec.holder_identity.as_ref().is_some_and(|holder| !holder.is_empty())
 }

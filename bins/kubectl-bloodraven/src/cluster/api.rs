@@ -235,7 +235,7 @@ impl ApiServer {
             .filter(wanted)
             .max_by_key(time)
             .map(|event| NewestEvent {
-                time: time(&event).map(Timestamp::new),
+                time: time(&event).map(bloodraven_crd::from_api_time),
                 version: event.metadata.resource_version.unwrap_or_default(),
                 reason: event.reason.unwrap_or_default(),
                 message: event.message.unwrap_or_default(),

@@ -67,7 +67,7 @@ impl Leases {
             let managers = lease.managed_fields().iter();
             let stored = managers.filter_map(|manager| Some(manager.time.as_ref()?.0)).max();
             let renewed = || Some(lease.spec.as_ref()?.renew_time.as_ref()?.0);
-            if let Some(written) = stored.or_else(renewed).map(Timestamp::new) {
+            if let Some(written) = stored.or_else(renewed).map(bloodraven_crd::from_api_time) {
                 let age = now.since(written);
                 by_name
                     .entry(lease.name_any())

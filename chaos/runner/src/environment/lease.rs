@@ -47,6 +47,8 @@ fn term(spec: &LeaseSpec) -> Option<LeaseTerm> {
     let duration = Duration::from_secs(spec.lease_duration_seconds?.try_into().ok()?);
     Some(LeaseTerm {
         site: site.to_owned(),
-        until: spec.renew_time.as_ref()?.0.checked_add(duration).ok()?,
+        until: bloodraven_crd::from_api_time(spec.renew_time.as_ref()?.0)
+            .after(duration)
+            .inner(),
     })
 }

@@ -86,8 +86,11 @@ async fn start_tls_proxy(directory: &std::path::Path, to: std::net::SocketAddr) 
     let chain = vec![CertificateDer::from_pem_file(directory.join("cache.pem"))?];
     let mut trusted = rustls::RootCertStore::empty();
     trusted.add(CertificateDer::from_pem_file(directory.join("good.pem"))?)?;
-    let clients = rustls::server::WebPkiClientVerifier::builder(trusted.into()).build()?;
-    let config = rustls::ServerConfig::builder()
+    let provider = std::sync::Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let clients =
+        rustls::server::WebPkiClientVerifier::builder_with_provider(trusted.into(), provider.clone()).build()?;
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients)
         .with_single_cert(chain, PrivateKeyDer::from_pem_file(directory.join("cache.key"))?)?;
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));

@@ -54,7 +54,7 @@ impl CachePublication for Labels {
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> Result<u32, PublicationError> {
         let one_less = |left: u32| left.checked_sub(1);
-        let lost = self.lost.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+        let lost = self.lost.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         if lost.is_ok() {
             return Ok(0);
         }

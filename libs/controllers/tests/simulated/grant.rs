@@ -323,7 +323,7 @@ fn a_target_over_the_lag_limit_is_waited_for() {
     let lag = |seconds| move |server: &mut Server| server.channels[0].lag = Duration::from_secs(seconds);
     world.state().change(TARGET, lag(20));
     let written = async {
-        for second in 0_u64.. {
+        for second in 0..u64::MAX {
             world.state().commit(SOURCE);
             if second == 60 {
                 world.state().change(TARGET, lag(5));
@@ -344,7 +344,7 @@ fn a_busy_source_does_not_starve_the_request() {
     let world = world_admitting();
     let busy = async {
         // Three sessions run long statements back to back, so every probe finds at least one.
-        for second in 0_u64.. {
+        for second in 0..u64::MAX {
             let blockers = (0..3).filter_map(|session| {
                 let seconds = (second + session) % 3;
                 (seconds > 0).then(|| BlockingSession {

@@ -172,7 +172,7 @@ impl<'a> Plan<'a> {
     /// does not move the role, and its replicas can reconnect when they return.
     pub(super) fn describe_missing_ackers(&self) -> Option<String> {
         let target = self.target;
-        let wait_count = Some(durability::floor(self.survey.group)).filter(|_| !target.is_last_primary)?;
+        let wait_count = (!target.is_last_primary).then(|| durability::floor(self.survey.group))?;
         let followers = self.followers();
         let obstacles: Vec<&str> = followers
             .iter()

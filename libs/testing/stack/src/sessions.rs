@@ -230,7 +230,7 @@ fn key(number: u64) -> String {
 
 async fn write(service: SocketAddr, password: String, seen: Arc<Mutex<WriteLog>>) {
     let mut connection: Option<MultiplexedConnection> = None;
-    for number in FIRST_SESSION.fetch_add(1 << 32, Ordering::Relaxed).. {
+    for number in FIRST_SESSION.fetch_add(1 << 32, Ordering::Relaxed)..u64::MAX {
         loop {
             let written = write_one(&mut connection, service, &password, number).await;
             if record_write(&seen, number, written.is_ok()) {

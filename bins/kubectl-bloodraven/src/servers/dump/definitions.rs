@@ -74,10 +74,9 @@ impl Definitions {
                 format!(
                     "the source's account may not read {object}; GRANT SHOW VIEW, SELECT, TRIGGER, EVENT ON *.* to it"
                 )
-            } else if let Some(loss) = object.possible_loss() {
-                format!("MySQL may have {loss} in the definition of {object}, which only a clone would keep")
             } else {
-                return None;
+                let loss = object.possible_loss()?;
+                format!("MySQL may have {loss} in the definition of {object}, which only a clone would keep")
             };
             Some(object.differs(problem))
         };

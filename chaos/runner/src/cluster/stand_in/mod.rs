@@ -150,8 +150,8 @@ async fn reconcile(
             }
             let created = object
                 .creation_timestamp()
-                .context("the object has no creation time")?
-                .0;
+                .map(|time| bloodraven_crd::from_api_time(time.0).inner())
+                .context("the object has no creation time")?;
             let end = experiment
                 .duration()
                 .and_then(|duration| created.checked_add(duration).ok());

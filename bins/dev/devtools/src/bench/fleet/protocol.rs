@@ -28,7 +28,7 @@ pub(super) async fn spawn_servers(tasks: &mut JoinSet<()>, group: &Arc<Simulated
         let listener = listener.with_context(|| format!("listening on {address:?}; is another benchmark running?"))?;
         let group = Arc::clone(group);
         tasks.spawn(async move {
-            for id in 1.. {
+            for id in 1..u32::MAX {
                 if let Ok((stream, _)) = listener.accept().await {
                     tokio::spawn(serve(stream, Session::new(Arc::clone(&group), site, id)));
                 }

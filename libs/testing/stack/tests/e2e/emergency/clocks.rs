@@ -108,7 +108,7 @@ async fn wait_for_clock_step(stack: &Stack) -> TestResult {
                 .spec
                 .as_ref()
                 .and_then(|spec| spec.renew_time.as_ref())
-                .map(|time| time.0)
+                .map(|time| bloodraven_crd::from_api_time(time.0).inner())
         };
         let all = leases
             .iter()
