@@ -110,7 +110,19 @@ impl Connector {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => {
                 let source = login::normalize_error(error);
-                let advice = self.options.tls.advice.as_ref().filter(|_| is_tls_error(&source));
+                let tls = &self.options.tls;
+                // The client's error does not name the file, even if that contains no certificate.
+                let file = tls
+                    .ca_file
+                    .as_ref()
+                    .filter(|_| tls.ca_pem.is_none() && tls.mode.verifies());
+                let file = file.map(|file| {
+                    format!(
+                        "check that {} contains the certificate of the server's CA",
+                        file.display()
+                    )
+                });
+                let advice = tls.advice.clone().or(file).filter(|_| is_tls_error(&source));
                 let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
                 Err(ConnectError::Client {
                     address,

@@ -15,6 +15,9 @@ use crate::login::LoginAttempt;
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_ROWS: u64 = 1000;
 
+/// The select list for rows without a value to write, as those of a table whose columns are all generated.
+pub const SELECT_DEFAULTS: &str = "NULL AS row_has_only_defaults";
+
 /// The rest of a result set.
 pub struct Inserts<'a> {
     rows: QueryResult<'a, 'static, TextProtocol>,
@@ -79,6 +82,13 @@ impl Inserts<'_> {
 }
 
 fn append_row(statement: &mut Vec<u8>, row: &Row) {
+    if let [only] = row.columns_ref()
+        && only.org_name_ref().is_empty()
+        && SELECT_DEFAULTS.strip_prefix("NULL AS ") == Some(&only.name_str())
+    {
+        statement.extend(b"()");
+        return;
+    }
     let (mut separator, mut json_strings) = (b'(', None);
     for (index, column) in row.columns_ref().iter().enumerate() {
         // The text protocol returns every value except NULL as bytes.

@@ -7,7 +7,7 @@ use bloodraven_mysql::Administrator;
 use bloodraven_mysql_admin::query;
 use bloodraven_types::source::accounts::SourceAccounts;
 use bloodraven_types::sql::grants::Grant;
-use bloodraven_types::sql::tokens::tokens;
+use bloodraven_types::sql::tokens::{accounts, tokens};
 use bloodraven_types::sql::{Account, quoted};
 
 use super::differences::Difference;
@@ -261,6 +261,9 @@ async fn give(head: &mut Administrator, row: &str, is_quiet: bool) -> anyhow::Re
     }
     // These concern only the administration of the source.
     let is_administrative = grant.has("PROXY") && object == "``@``" || object.contains("`mysql`.");
+    if let Some(insert) = to_proxy_row(&grant).filter(|_| !is_administrative) {
+        return Ok(run(head, &insert).await?.and(failure));
+    }
     if !grant.is_global() && !is_administrative {
         return Ok(failure);
     }
@@ -287,6 +290,20 @@ async fn give(head: &mut Administrator, row: &str, is_quiet: bool) -> anyhow::Re
         );
     }
     Ok(None)
+}
+
+/// Writes a `GRANT PROXY` into its grant table. The statement itself needs that privilege, which `ALL` does not include.
+fn to_proxy_row(grant: &Grant) -> Option<String> {
+    let columns = |text: &str| {
+        let account = accounts(&Vec::from_iter(tokens(text))).pop()?;
+        Some(format!("{}, {}", quoted(&account.host), quoted(&account.user)))
+    };
+    (grant.privileges == ["PROXY"]).then_some(format!(
+        "REPLACE INTO mysql.proxies_priv (host, user, proxied_host, proxied_user, with_grant) VALUES ({}, {}, {})",
+        columns(&grant.grantee)?,
+        columns(&grant.object)?,
+        grant.grantee.ends_with(" WITH GRANT OPTION")
+    ))
 }
 
 /// Turns the result of `SHOW CREATE USER` into an `ALTER USER`, which would expire a password that it does not name.

@@ -1,7 +1,7 @@
 //! Copies a table's rows between servers, and compares the copies.
 
-use anyhow::{Result, ensure};
-use bloodraven_mysql::{Administrator, Inserts, select_json};
+use anyhow::Result;
+use bloodraven_mysql::{Administrator, Inserts, SELECT_DEFAULTS, select_json};
 use bloodraven_types::sql::identifier;
 
 use super::Table;
@@ -119,10 +119,6 @@ impl Columns {
             ..Column::new(row.text("name"), row.text("type"))
         };
         let columns = Vec::from_iter(query::rows(session, &query).await?.iter().map(column));
-        ensure!(
-            !columns.iter().all(Column::is_generated),
-            "the rows of {table} cannot be copied, because it has only generated columns; add an ordinary one, or leave the table out"
-        );
         let mut expressions = Vec::new();
         if columns.iter().any(|column| column.data_type == "timestamp") {
             let has_expression =
@@ -177,6 +173,7 @@ impl Columns {
             _ => column.exact_value(),
         };
         let values = Vec::from_iter(written.clone().map(selection)).join(", ");
+        let values = if values.is_empty() { SELECT_DEFAULTS } else { &values };
         let names = Vec::from_iter(written.map(|column| column.name.as_str())).join(", ");
         let query = format!(
             "SELECT {values} FROM {} USE INDEX () LIMIT {skipped}, {}",

@@ -7,6 +7,7 @@ use super::checks::{commit, start};
 use super::in_place::{assert_warns, restore, select};
 use super::tables::read_script;
 use crate::fleet::fixture::*;
+use crate::support::plugin;
 
 /// A swap completes although a renamed table has the constraints' names, and changes nothing while another one takes them. A table
 /// that only fits without `innodb_strict_mode` is restored to every site.
@@ -82,6 +83,23 @@ async fn a_discarded_tablespace_stops_no_restore() -> TestResult {
         &restored,
         "app.incoming lacks the rows of a tablespace that was discarded",
     );
+    Ok(stack.down().await?)
+}
+
+/// The grant that a refusal advises lets a table be restored into any schema, even if it has only generated columns.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advised_grant_allows_another_schema() -> TestResult {
+    let stack = start(options("advised-grant").with_backup(Storage::Directory)).await?;
+    let table = "CREATE TABLE app.fixed (n INT AS (6 * 7)); INSERT INTO app.fixed () VALUES (), ()";
+    as_root(&stack, IAD, &[table]).await?;
+    stack.wait_until_archived().await?;
+    let command = "restore orders --table app.fixed --into other";
+    let (_, refusal) = plugin(&stack, &Vec::from_iter(command.split(' '))).await?;
+    let (_, advice) = refusal.split_once("; run ").ok_or(refusal.clone())?;
+    let (grant, _) = advice.split_once(", and restore").ok_or(refusal.clone())?;
+    as_root(&stack, IAD, &[grant]).await?;
+    run(&stack, command).await?;
+    assert_eq!(select(&stack, IAD, "SUM(n) FROM other.fixed").await?, "84");
     Ok(stack.down().await?)
 }
 

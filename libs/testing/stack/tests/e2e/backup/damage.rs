@@ -10,6 +10,7 @@ use bloodraven_types::backup::{OperationKind, OperationPhase};
 
 use super::checks::{Contents, assert_refused, assert_restores, commit, objects, start};
 use crate::fleet::fixture::{IAD, TestResult, insert, options, wait_for_commit};
+use crate::support::now;
 
 /// A missing, truncated or altered object, a wrong key and a full disk are each named, and the group keeps its data.
 #[tokio::test(flavor = "multi_thread")]
@@ -134,6 +135,32 @@ async fn a_verification_covers_the_whole_window() -> TestResult {
         message.contains("an earlier part of the window") && message.contains(&problem),
         "{message}"
     );
+    Ok(stack.down().await?)
+}
+
+/// If the latest backup is damaged, the options that the error advises restore the same state from an earlier one. So does the time that
+/// the error for a later time advises.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advised_backup_and_time_are_restored() -> TestResult {
+    let stack = start(options("advice").with_backup(Storage::Directory)).await?;
+    let manifest = objects(&stack, "manifests")?.pop().ok_or("no backup")?;
+    let first = manifest.file_prefix().and_then(|id| id.to_str()).ok_or("no ID")?;
+    let backup = stack.request_operation(OperationKind::Backup).await?;
+    stack.wait_for_success(&backup).await?;
+    insert(&stack, IAD, 3).await?;
+    let time = stack.wait_until_archived().await?.to_string();
+    let contents = Contents::of(&stack, IAD).await?;
+    stack.stop(Component::Backup).await?;
+
+    let refused = stack.extract(&["--time", &now().to_precise_string()]).await?;
+    let refusal = refused.stderr.as_str();
+    let (_, advice) = refusal.split_once("restore with --time ").ok_or(refusal)?;
+    let (latest, _) = advice.split_once(", up to which").ok_or(refusal)?;
+    assert_restores(&stack, &["--time", latest], &contents).await?;
+
+    std::fs::remove_file(objects(&stack, "base")?.pop().ok_or("no backup")?)?;
+    assert_refused(&stack, &[], "--backup with --time begins with an earlier one").await?;
+    assert_restores(&stack, &["--backup", first, "--time", &time], &contents).await?;
     Ok(stack.down().await?)
 }
 

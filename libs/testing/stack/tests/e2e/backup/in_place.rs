@@ -436,7 +436,12 @@ async fn a_new_group_takes_over_an_abandoned_archive() -> TestResult {
     })
     .await?;
 
-    restore(&stack, RestoreRequest::default()).await?;
+    as_root(&stack, IAD, &["CREATE TABLE app.only_here (id INT PRIMARY KEY)"]).await?;
+    let accepted = RestoreRequest {
+        discard_unarchived: Some(true),
+        ..RestoreRequest::default()
+    };
+    restore(&stack, accepted).await?;
     assert_restored(&stack, &ALL_SITES, 5).await?;
     stack.wait_until_archived().await?;
     let seen = former.logs(Component::Backup).len();

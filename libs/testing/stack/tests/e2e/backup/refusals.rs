@@ -96,6 +96,13 @@ async fn skip_unlogged_account(stack: &Stack) -> TestResult {
         "{}",
         extraction.stderr
     );
+
+    // With a table without transactions, the error of a replay with several appliers advises this option.
+    let grant = "CREATE TABLE app.old (id INT) ENGINE = MyISAM; INSERT INTO app.old VALUES (1); GRANT SELECT ON app.* TO reports";
+    as_root(stack, IAD, &[grant, "INSERT INTO app.old VALUES (2)"]).await?;
+    stack.wait_until_archived().await?;
+    stack.configure_archiver("backup.mysqld-options", r#"["--replica-parallel-workers=1"]"#);
+    assert_restores(stack, &[], &Contents::of(stack, IAD).await?).await?;
     Ok(())
 }
 

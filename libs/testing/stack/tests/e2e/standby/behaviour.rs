@@ -91,6 +91,38 @@ async fn a_seed_refuses_before_it_changes_anything() -> TestResult {
     Ok(stack.down().await?)
 }
 
+/// A seed copies a table with only generated columns, and proxy users although its administrator may not grant that. A second seed
+/// replaces such a copy.
+#[tokio::test(flavor = "multi_thread")]
+async fn rare_objects_are_copied_and_replaced() -> TestResult {
+    let source = OutsideServer::up(None).await?;
+    source.execute(ORDERS).await?;
+    source
+        .execute(
+            "CREATE TABLE app.`a``b` (n INT AS (6 * 7) STORED); INSERT INTO app.`a``b` () VALUES (), (); \
+             CREATE TABLE app.`c``d` (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)); \
+             CREATE TRIGGER app.`e``f` AFTER DELETE ON app.`c``d` FOR EACH ROW DO 0; CREATE USER front, `ba'ck`; \
+             GRANT SELECT ON app.`a``b` TO front; GRANT PROXY ON `ba'ck` TO front WITH GRANT OPTION",
+        )
+        .await?;
+    let stack = source
+        .start_standby(StackOptions::for_test("rare").with_two_sites())
+        .await?;
+    for site in SITES {
+        stack.wait_for_source(SourceState::NeedsSeed).await?;
+        let unlogged = "SET sql_log_bin = 0; SET @closed = @@super_read_only; SET GLOBAL super_read_only = OFF; \
+             DELETE FROM mysql.proxies_priv; FLUSH PRIVILEGES; SET GLOBAL super_read_only = @closed";
+        as_root(&stack, site, &[unlogged]).await?;
+    }
+    let copied = "SELECT CONCAT_WS(',', (SELECT SUM(n) FROM app.`a``b`), proxied_user, with_grant) FROM mysql.proxies_priv WHERE user = 'front'";
+    for arguments in [&[][..], &["--discard"]] {
+        stack.seed(arguments).await?;
+        wait_for_value(&stack, &SITES, copied, "84,ba'ck,1").await?;
+    }
+    check_follows(&source, &stack, &SITES).await?;
+    Ok(stack.down().await?)
+}
+
 /// An encrypted table needs an encrypted group, and a statement that such a group cannot apply is named with a way out that works.
 #[tokio::test(flavor = "multi_thread")]
 async fn encryption_is_required_and_explained() -> TestResult {
