@@ -214,6 +214,8 @@ fn check_label(field: &'static str, value: &str) -> Result<(), HoldError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use serde_json::json;
 
@@ -294,10 +296,10 @@ mod tests {
         }
         let long = GroupKey::new("shop", "g".repeat(130));
         let error = request(&"o".repeat(63), &"i".repeat(63), 30).name(&long).unwrap_err();
-        assert!(matches!(error, HoldError::LongName { length: 263, .. }), "{error}");
+        assert_matches!(error, HoldError::LongName { length: 263, .. }, "{error}");
         for seconds in [0, 4, 121] {
             let error = request("deploy", "web", seconds).lease(&group(), now()).unwrap_err();
-            assert!(matches!(error, HoldError::Duration { .. }), "{error}");
+            assert_matches!(error, HoldError::Duration { .. }, "{error}");
         }
         let unnamed = HoldRequest {
             holder: String::new(),

@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_failover::ownership::leadership::{Candidate, LeaderState, LeaseResponse, Request};
@@ -107,7 +108,7 @@ fn a_restarted_replica_does_not_wait_for_itself() {
         "a dead process is no leader"
     );
     let taken = check(1, 1).next_request(Duration::ZERO);
-    assert!(matches!(taken, Some(Request::Write { content, .. }) if content.transitions == 4));
+    assert_matches!(taken, Some(Request::Write { content, .. }) if content.transitions == 4);
     let mut other = check(2, 0);
     assert_eq!(other.other_leader(Duration::ZERO), Some(&identity(1, 0)));
     assert_eq!(other.next_request(Duration::ZERO), None);
@@ -117,8 +118,5 @@ fn a_restarted_replica_does_not_wait_for_itself() {
         Duration::from_millis(4_999),
         LeaseResponse::Read(Some(lease.clone())),
     );
-    assert!(matches!(
-        other.next_request(Duration::from_secs(5)),
-        Some(Request::Write { .. })
-    ));
+    assert_matches!(other.next_request(Duration::from_secs(5)), Some(Request::Write { .. }));
 }

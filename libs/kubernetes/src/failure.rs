@@ -128,6 +128,8 @@ impl std::fmt::Display for Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use rstest::rstest;
     use serde_json::json;
@@ -162,7 +164,7 @@ mod tests {
     #[test]
     fn silence_is_ambiguous() {
         let error = Failure::timed_out(Duration::from_secs(5)).into_store_error(&key(), "7");
-        assert!(matches!(error, StoreError::Ambiguous { .. }), "{error:?}");
+        assert_matches!(error, StoreError::Ambiguous { .. });
     }
 
     /// Only a 404 that names the object means that it was deleted. A 404 for an unserved resource type does not.
@@ -171,9 +173,9 @@ mod tests {
         let details = serde_json::from_value(json!({ "name": "orders" })).unwrap();
         let absent = Status::failure("gone", "NotFound").with_code(404).with_details(details);
         let error = Failure::Status(absent.boxed()).into_store_error(&key(), "7");
-        assert!(matches!(error, StoreError::NotFound { .. }), "{error:?}");
+        assert_matches!(error, StoreError::NotFound { .. });
         let error = status_failure(404).into_store_error(&key(), "7");
-        assert!(matches!(error, StoreError::Refused { code: 404, .. }), "{error:?}");
+        assert_matches!(error, StoreError::Refused { code: 404, .. });
     }
 
     /// Patching a group that was recreated under the same name is a conflict, not an invalid write. spec: PF-CLM-08
@@ -184,6 +186,6 @@ mod tests {
             .with_code(422)
             .with_details(details);
         let error = Failure::Status(status.boxed()).into_store_error(&key(), "7");
-        assert!(matches!(error, StoreError::Conflict { .. }), "{error:?}");
+        assert_matches!(error, StoreError::Conflict { .. });
     }
 }

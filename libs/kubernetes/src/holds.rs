@@ -108,6 +108,8 @@ fn to_hold_event(listed: &mut Vec<DeploymentHold>, event: watcher::Event<Lease>)
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use serde_json::json;
 
@@ -136,13 +138,10 @@ mod tests {
         };
         assert_eq!(all.len(), 1);
         assert_eq!(all[0].uid.as_str(), "b");
-        assert!(matches!(
-            handle(watcher::Event::Apply(lease("c"))),
-            Some(HoldEvent::Applied(_))
-        ));
-        assert!(matches!(
+        assert_matches!(handle(watcher::Event::Apply(lease("c"))), Some(HoldEvent::Applied(_)));
+        assert_matches!(
             handle(watcher::Event::Delete(lease("c"))),
             Some(HoldEvent::Deleted { .. })
-        ));
+        );
     }
 }

@@ -316,6 +316,8 @@ fn to_lease_error(failure: Failure, group: &GroupKey, version: &str, name: &str)
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn lease() -> WriteLease {
@@ -372,10 +374,7 @@ mod tests {
         ] {
             let mut edited = valid.clone();
             *edited.pointer_mut(pointer).unwrap() = value;
-            assert!(
-                matches!(read(&group, &edited), Err(LeaseError::Malformed { .. })),
-                "{pointer}"
-            );
+            assert_matches!(read(&group, &edited), Err(LeaseError::Malformed { .. }), "{pointer}");
         }
     }
 }

@@ -187,6 +187,8 @@ fn identity(object: &StoredGroup) -> (GroupKey, ObjectUid) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use serde_json::json;
     use serde_json::value::to_raw_value;
@@ -225,9 +227,9 @@ mod tests {
         let mut known = KnownGroups::default();
         assert_eq!(list(&mut known, &[("a", "1"), ("b", "2"), ("c", "3")]).len(), 3);
         let events = list(&mut known, &[("a", "1"), ("b", "9")]);
-        assert!(matches!(&events[0], GroupEvent::Applied(group) if group.key.name == "a"));
+        assert_matches!(&events[0], GroupEvent::Applied(group) if group.key.name == "a");
         assert_eq!(events[1], deleted("b", "2"));
-        assert!(matches!(&events[2], GroupEvent::Applied(group) if group.uid.as_str() == "9"));
+        assert_matches!(&events[2], GroupEvent::Applied(group) if group.uid.as_str() == "9");
         assert_eq!(events[3..], [deleted("c", "3")]);
     }
 

@@ -9,6 +9,7 @@
 
 mod samples;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use bloodraven_messages::v1::{DecodeError, LARGEST_SET_BYTES, Message, Payload, decode, encode};
@@ -45,21 +46,18 @@ fn unknown_fields_are_ignored() {
 #[test]
 fn newer_versions_and_names_are_refused_as_such() {
     let v2 = encode_edited(|json| *json = json!({ "type": "io.shipstream.bloodraven.v2.fact.fenced" }));
-    assert!(matches!(decode(None, &v2), Err(DecodeError::UnknownVersion { found }) if found == "v2"));
+    assert_matches!(decode(None, &v2), Err(DecodeError::UnknownVersion { found }) if found == "v2");
     let frozen = encode_edited(|json| json["type"] = json!("io.shipstream.bloodraven.v1.fact.frozen"));
-    assert!(matches!(decode(None, &frozen), Err(DecodeError::UnknownName { name, .. }) if name == "frozen"));
+    assert_matches!(decode(None, &frozen), Err(DecodeError::UnknownName { name, .. }) if name == "frozen");
     let other = encode_edited(|json| json["specversion"] = json!("2.0"));
-    assert!(matches!(decode(None, &other), Err(DecodeError::SpecVersion { .. })));
+    assert_matches!(decode(None, &other), Err(DecodeError::SpecVersion { .. }));
     for foreign in [
         "com.example.thing",
         "io.shipstream.bloodraven",
         "io.shipstream.bloodraven.v1.wish.fenced",
     ] {
         let bytes = encode_edited(|json| json["type"] = json!(foreign));
-        assert!(
-            matches!(decode(None, &bytes), Err(DecodeError::ForeignType { .. })),
-            "{foreign}"
-        );
+        assert_matches!(decode(None, &bytes), Err(DecodeError::ForeignType { .. }), "{foreign}");
     }
 }
 
@@ -75,40 +73,38 @@ fn a_message_agrees_with_its_subject_and_itself() {
         "bloodraven.v1.default.orders.fact.fenced",
         "bloodraven.v1.other.orders%2Eeu.fact.fenced",
     ] {
-        assert!(
-            matches!(decode(Some(subject), &bytes), Err(DecodeError::Contradiction { .. })),
+        assert_matches!(
+            decode(Some(subject), &bytes),
+            Err(DecodeError::Contradiction { .. }),
             "{subject}"
         );
     }
     let other_id = encode_edited(|json| json["attempt"] = json!(2));
-    assert!(matches!(
+    assert_matches!(
         decode(None, &other_id),
         Err(DecodeError::Contradiction { attribute: "id", .. })
-    ));
+    );
     let other_phase = {
         let record = Message::record("test", samples::at(0), &samples::group(Phase::Fencing), 1).unwrap();
         let text = String::from_utf8(encode(&record).unwrap()).unwrap();
         text.replace("record.fencing", "record.draining")
     };
-    assert!(matches!(
+    assert_matches!(
         decode(None, other_phase.as_bytes()),
         Err(DecodeError::Contradiction { attribute: "type", .. })
-    ));
+    );
 }
 
 /// Bytes that are not a message are rejected with a reason.
 #[test]
 fn other_bytes_are_refused() {
     for bytes in [&b""[..], b"{}", b"[]", b"fenced", b"{\"type\":1}", &[0xff, 0xfe]] {
-        assert!(
-            matches!(decode(None, bytes), Err(DecodeError::Envelope(_))),
-            "{bytes:?}"
-        );
+        assert_matches!(decode(None, bytes), Err(DecodeError::Envelope(_)), "{bytes:?}");
     }
     let no_set = encode_edited(|json| {
         json["data"].as_object_mut().unwrap().remove("gtidSet");
     });
-    assert!(matches!(decode(None, &no_set), Err(DecodeError::Data { .. })));
+    assert_matches!(decode(None, &no_set), Err(DecodeError::Data { .. }));
 }
 
 /// The envelope has the attributes that CloudEvents requires, and a time with millisecond precision.

@@ -83,6 +83,8 @@ impl fmt::Display for ScheduledFailover {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// A request keeps all its options when it is stored as a schedule and read again.
@@ -113,9 +115,9 @@ mod tests {
             r#"{"time":"2026-04-20T03:00:00Z","target":"pdx"}"#,
         ] {
             let result = ScheduledFailover::parse(value);
-            assert!(matches!(result, Err(ScheduleError::Syntax(_))), "{value}");
+            assert_matches!(result, Err(ScheduleError::Syntax(_)), "{value}");
         }
         let result = ScheduledFailover::parse(&" ".repeat(LONGEST_VALUE + 1));
-        assert!(matches!(result, Err(ScheduleError::TooLong)));
+        assert_matches!(result, Err(ScheduleError::TooLong));
     }
 }

@@ -60,6 +60,7 @@ fn library(line: &str) -> Option<(String, PathBuf)> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeMap;
     use std::process::Command;
 
@@ -130,7 +131,7 @@ mod tests {
             assert_eq!(words[0], format!("/probe/{LOADER}"));
             let arguments = own_arguments(words.iter().map(Into::into));
             let read = Arguments::try_parse_from(&arguments).unwrap();
-            assert!(matches!(read.task, Task::Ready { .. }), "{check}");
+            assert_matches!(read.task, Task::Ready { .. }, "{check}");
             assert_eq!(own_arguments(arguments.iter().cloned()), arguments);
             understood += 1;
         }

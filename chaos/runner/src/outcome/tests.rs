@@ -1,5 +1,6 @@
 //! Tests for checking measurements against bounds.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -150,12 +151,12 @@ fn a_wrong_fault_excuses_no_loss() {
         "{message}"
     );
     let lost = Measurements { gone: 1, ..slow };
-    assert!(matches!(verified(&lost), Result::Failed(why) if why.len() == 3));
+    assert_matches!(verified(&lost), Result::Failed(why) if why.len() == 3);
     let apart = Measurements {
         agrees: false,
         ..healthy()
     };
-    assert!(matches!(verified(&apart), Result::Failed(_)));
+    assert_matches!(verified(&apart), Result::Failed(_));
 }
 
 /// Of three outages, the second is the median and the last is the 99th percentile. With no outages both are zero.

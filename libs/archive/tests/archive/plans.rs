@@ -1,5 +1,7 @@
 //! What a restore replays, and when it is refused.
 
+use std::assert_matches;
+
 use bloodraven_archive::{Cause, PlanError, Point, UnrelatedHistory};
 
 use crate::world::{Database, FRA, IAD, PDX, World, at, gtid};
@@ -21,16 +23,13 @@ fn points_cut_a_segment() {
 fn points_outside_the_archive_are_refused() {
     let mut world = World::new();
     let later = world.write(1).archive().write(1).now();
-    assert!(matches!(world.plan(Point::Time(at(1))), Err(PlanError::NoBackup(_))));
-    assert!(matches!(
-        world.plan(Point::Before(gtid(IAD, 1))),
-        Err(PlanError::NoBackup(_))
-    ));
-    assert!(matches!(world.plan(Point::Time(later)), Err(PlanError::NotArchived(_))));
-    assert!(matches!(
+    assert_matches!(world.plan(Point::Time(at(1))), Err(PlanError::NoBackup(_)));
+    assert_matches!(world.plan(Point::Before(gtid(IAD, 1))), Err(PlanError::NoBackup(_)));
+    assert_matches!(world.plan(Point::Time(later)), Err(PlanError::NotArchived(_)));
+    assert_matches!(
         world.plan(Point::Before(gtid(IAD, 3))),
         Err(PlanError::UnknownGtid { .. })
-    ));
+    );
 }
 
 /// A discarded tail comes back neither from the log nor from a backup, even for a time before the failover.
@@ -42,10 +41,10 @@ fn discarded_tail_is_not_restored() {
     world.fail_over(PDX, 2).write(1).archive();
     assert_eq!(world.values_at(Point::Latest), [1, 2, 5]);
     assert_eq!(world.values_at(Point::Time(before)), [1, 2]);
-    assert!(matches!(
+    assert_matches!(
         world.plan(Point::Before(gtid(IAD, 4))),
         Err(PlanError::UnknownGtid { .. })
-    ));
+    );
 }
 
 /// A reused GTID means the new transaction, although the archiver has missed the promotion that freed it.
@@ -65,7 +64,7 @@ fn returned_tail_is_restored() {
     let time = world.write(2).now();
     let old = world.write(1).archive().primary.clone();
     world.fail_over(PDX, 3).follow().promote(IAD, old).follow();
-    assert!(matches!(world.plan(Point::Time(time)), Err(PlanError::NotArchived(_))));
+    assert_matches!(world.plan(Point::Time(time)), Err(PlanError::NotArchived(_)));
     assert_eq!(world.archive().values_at(Point::Time(time)), [1, 2, 3]);
 }
 
@@ -86,7 +85,7 @@ fn gap_is_not_crossed() {
     let inside = world.archive().write(1).now();
     world.skip(Cause::Gap).write(1).archive();
     for point in [Point::Latest, Point::Time(inside), Point::Before(gtid(IAD, 4))] {
-        assert!(matches!(world.plan(point), Err(PlanError::Gap(_))));
+        assert_matches!(world.plan(point), Err(PlanError::Gap(_)));
     }
     world.back_up();
     assert_eq!(world.values_at(Point::Time(before)), [1, 2]);
@@ -100,10 +99,10 @@ fn point_before_a_skipped_transaction() {
     world.write(1).archive().write(1).skip(Cause::Gap).back_up();
     world.write(2).skip(Cause::Gap).archive();
     assert_eq!(world.values_at(Point::Before(gtid(IAD, 3))), [1, 2]);
-    assert!(matches!(
+    assert_matches!(
         world.plan(Point::Before(gtid(IAD, 5))),
         Err(PlanError::UnknownGtid { .. })
-    ));
+    );
 }
 
 /// A backup that has the purged transactions is rolled forward across the gap.
@@ -125,7 +124,7 @@ fn forgotten_promotions_break_the_history() {
         world.fail_over(server, 0).write(1);
     }
     assert_eq!(world.archive().head.section.cause, Cause::Break);
-    assert!(matches!(world.plan(Point::Latest), Err(PlanError::Gap(_))));
+    assert_matches!(world.plan(Point::Latest), Err(PlanError::Gap(_)));
 }
 
 /// A break can hide the loss of an earlier primary's transactions, so a plan that has them warns.

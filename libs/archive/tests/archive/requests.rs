@@ -1,5 +1,7 @@
 //! How annotations become operations.
 
+use std::assert_matches;
+
 use bloodraven_archive::{RequestStep, next_request_step};
 use bloodraven_types::annotation::{BACKUP, CANCEL_BACKUP_OPERATION, RESTORE, RESTORE_DRY_RUN, RESTORE_TABLES};
 use bloodraven_types::backup::OperationKind::{self, Backup, DryRun, Restore};
@@ -16,10 +18,10 @@ use crate::world::{IAD, at, gtid, uuid};
 #[test]
 fn request_runs_once() {
     let mut group = group();
-    assert!(matches!(
+    assert_matches!(
         request(&mut group, BACKUP, " a\n")[..],
         [RequestStep::Record(_), RequestStep::Remove(BACKUP)]
-    ));
+    );
     request(&mut group, CANCEL_BACKUP_OPERATION, "a");
     assert_eq!(request(&mut group, BACKUP, "a"), [RequestStep::Remove(BACKUP)]);
     assert_eq!(state(&group, Backup), ("a", Failed));

@@ -1,5 +1,7 @@
 //! The period that the status shows as restorable.
 
+use std::assert_matches;
+
 use bloodraven_archive::{Cause, PlanError, Point};
 
 use crate::world::{IAD, PDX, World, gtid};
@@ -61,10 +63,7 @@ fn window_begins_with_the_timeline() {
     let mut world = World::new();
     let between = world.write(1).archive().write(1).now();
     let window = world.restore(Point::Before(gtid(IAD, 2))).archive().window().unwrap();
-    assert!(matches!(
-        world.plan(Point::Time(between)),
-        Err(PlanError::NotArchived(_))
-    ));
+    assert_matches!(world.plan(Point::Time(between)), Err(PlanError::NotArchived(_)));
     assert!(window.from > between && window.is_open && world.needs_backup());
     assert_eq!(world.values_at(Point::Time(window.from)), [1]);
 }

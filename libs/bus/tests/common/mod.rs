@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "every test binary uses a part of it")]
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -202,7 +203,7 @@ pub(crate) struct Entry {
 impl Journal {
     pub(crate) fn write(&self, replica: &'static str, delivery: &Delivery, ended: bool) {
         let message = delivery.message();
-        assert!(matches!(message.payload, Payload::Command(_)));
+        assert_matches!(message.payload, Payload::Command(_));
         self.0.lock().expect("no writer panicked").push(Entry {
             replica,
             group: message.about.group.name.clone(),

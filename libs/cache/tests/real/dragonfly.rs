@@ -1,6 +1,7 @@
 //! Dragonfly's takeover and its recorded failure modes, on the stand-in. `dragonfly_real` repeats on a real server the
 //! cases that need no injected fault.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::CacheImplementation::{self, StandIn};
@@ -45,7 +46,7 @@ pub(crate) async fn takes_over(engine: CacheImplementation) -> TestResult {
     assert_eq!(seen.replication_id, taken.replication_id);
     caches.wait_for_exit("iad").await?;
     let error = caches.cache.observe(&caches.address("iad")).await.unwrap_err();
-    assert!(matches!(error, CacheError::Exited { .. }), "{error}");
+    assert_matches!(error, CacheError::Exited { .. }, "{error}");
     Ok(())
 }
 
@@ -62,7 +63,7 @@ pub(crate) async fn sends_no_takeover_to_a_master(engine: CacheImplementation) -
     assert_eq!(reply, "OK");
     caches.cache.promote(&caches.address("pdx")).await?;
     let error = caches.cache.take_over(&caches.takeover(5)).await.unwrap_err();
-    assert!(matches!(error, TakeoverError::NotSent { .. }), "{error}");
+    assert_matches!(error, TakeoverError::NotSent { .. }, "{error}");
     Ok(())
 }
 
@@ -77,7 +78,7 @@ async fn a_lost_reply_leaves_the_takeover_unconfirmed() -> TestResult {
         takeover.reply_grace = Duration::from_secs(1);
         let began = Instant::now();
         let error = caches.cache.take_over(&takeover).await.unwrap_err();
-        assert!(matches!(error, TakeoverError::Unconfirmed { .. }), "{manner}: {error}");
+        assert_matches!(error, TakeoverError::Unconfirmed { .. }, "{manner}: {error}");
         assert!(
             began.elapsed() < Duration::from_secs(4),
             "{manner}: {:?}",
@@ -134,10 +135,8 @@ async fn a_stalled_client_fails_the_takeover() -> TestResult {
     let caches = Caches::up("df-stuck", StandIn).await?;
     set_config(&caches, "iad", "stand-in-stuck-client", "true").await?;
     let error = caches.cache.take_over(&caches.takeover(1)).await.unwrap_err();
-    assert!(
-        matches!(&error, TakeoverError::Unconfirmed { reason } if reason.contains("Bad message")),
-        "{error}"
-    );
+    assert_matches!(&error, TakeoverError::Unconfirmed { reason } if reason.contains("Bad message"),
+        "{error}");
     assert!(caches.cache.observe(&caches.address("iad")).await?.is_master());
     caches.wait_until_replica_of("pdx", "iad").await
 }
@@ -194,7 +193,7 @@ pub(crate) async fn leaves_two_masters(engine: CacheImplementation) -> TestResul
     }
     // The command queues behind the takeover and still runs, long after this client timed out.
     let error = caches.cache.promote(&caches.address("pdx")).await.unwrap_err();
-    assert!(matches!(error, CacheError::Unresponsive { .. }), "{error}");
+    assert_matches!(error, CacheError::Unresponsive { .. }, "{error}");
     assert!(asked.await?.unwrap_err().contains("Operation canceled"));
     caches
         .wait_for_observation("pdx", "leading", bloodraven_ports::CacheObservation::is_master)
@@ -252,6 +251,6 @@ pub(crate) async fn keeps_its_data(engine: CacheImplementation) -> TestResult {
     assert_eq!(replica.keys, Some(9));
     assert!(replica.link().is_some_and(|link| !link.up));
     let error = caches.cache.take_over(&caches.takeover(2)).await.unwrap_err();
-    assert!(matches!(error, TakeoverError::NotSent { .. }), "{error}");
+    assert_matches!(error, TakeoverError::NotSent { .. }, "{error}");
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! TLS connections: the adapter connects only to a trusted server.
 
+use std::assert_matches;
 use std::process::Command;
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ async fn only_a_trusted_server_certificate_is_accepted() -> TestResult {
     assert!(with("good.pem", Some(&identity)).observe(&address).await?.is_master());
     for cache in [with("other.pem", Some(&identity)), with("good.pem", None)] {
         let error = cache.observe(&address).await.unwrap_err();
-        assert!(matches!(error, CacheError::Unresponsive { .. }), "{error}");
+        assert_matches!(error, CacheError::Unresponsive { .. }, "{error}");
     }
     Ok(())
 }

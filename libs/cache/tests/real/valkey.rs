@@ -1,5 +1,6 @@
 //! The coordinated handover on a real Valkey, and its failure modes.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bloodraven_cache::{CacheCredentials, CacheOptions, CachePasswords, RedisCache};
@@ -184,13 +185,11 @@ async fn other_roles_are_not_taken_over() -> TestResult {
     let mut reversed = caches.takeover(2);
     std::mem::swap(&mut reversed.source, &mut reversed.target);
     let error = caches.cache.take_over(&reversed).await.unwrap_err();
-    assert!(matches!(error, TakeoverError::NotSent { .. }), "{error}");
+    assert_matches!(error, TakeoverError::NotSent { .. }, "{error}");
     caches.cache.promote(&caches.address("pdx")).await?;
     let error = caches.cache.take_over(&caches.takeover(2)).await.unwrap_err();
-    assert!(
-        matches!(&error, TakeoverError::NotSent { reason } if reason.contains("already a master")),
-        "{error}"
-    );
+    assert_matches!(&error, TakeoverError::NotSent { reason } if reason.contains("already a master"),
+        "{error}");
     Ok(())
 }
 
@@ -214,7 +213,7 @@ async fn a_frozen_server_is_distinguished_from_a_dead_one() -> TestResult {
     let (iad, ord) = (caches.address("iad"), caches.address("ord"));
     caches.lab.pause(&Caches::process("iad")).await?;
     let error = caches.cache.observe(&iad).await.unwrap_err();
-    assert!(matches!(error, CacheError::Unresponsive { .. }), "{error}");
+    assert_matches!(error, CacheError::Unresponsive { .. }, "{error}");
     caches.lab.resume(&Caches::process("iad")).await?;
     caches.lab.kill(&Caches::process("ord")).await?;
     // A connection that breaks when the server dies does not prove that it is gone. The next one is refused, which
@@ -229,10 +228,8 @@ async fn a_frozen_server_is_distinguished_from_a_dead_one() -> TestResult {
     }
     let stranger = bloodraven_cache::RedisCache::new(Default::default(), Default::default());
     let error = stranger.observe(&iad).await.unwrap_err();
-    assert!(
-        matches!(&error, CacheError::Refused { detail, .. } if detail.contains("NOAUTH")),
-        "{error}"
-    );
+    assert_matches!(&error, CacheError::Refused { detail, .. } if detail.contains("NOAUTH"),
+        "{error}");
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Attaching replicas to a new primary. Under `SemiSync` its commits wait for the first one, and both the promoter and
 //! the topology manager work on it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_controllers::replica::{converge, repoint_replicas};
@@ -20,7 +21,7 @@ fn promote_and_attach(change: impl FnOnce(&mut Server)) -> Vec<Kind> {
     let world = WorldBuilder::new(1).with_semi_sync(1).build();
     world.advance_to_phase(Phase::Promoting);
     let (ctx, (about, _)) = (world.step_context(), world.command().unwrap());
-    assert!(matches!(execute_in(&world, &ctx), Fact::Promoted(_)));
+    assert_matches!(execute_in(&world, &ctx), Fact::Promoted(_));
     world.state().change(SOURCE, change);
     let earlier = statements(&world, SOURCE).len();
     world.run(repoint_replicas(&ctx, &about)).unwrap();

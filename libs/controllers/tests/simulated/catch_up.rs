@@ -1,5 +1,6 @@
 //! Catch-up: the target must reach exactly the fenced set in time, while both servers are monitored.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_sim::fixture::{SOURCE, TARGET, uuid_of};
@@ -184,7 +185,7 @@ fn a_hung_site_is_lost_after_ten_seconds() {
 fn a_brief_interruption_is_tolerated() {
     let world = world_waiting_for_lag(20, 1);
     world.inject_faults(TARGET, None, 3, 3, Fault::Unreachable);
-    assert!(matches!(execute(&world), Fact::CaughtUp(_)));
+    assert_matches!(execute(&world), Fact::CaughtUp(_));
 
     let world = world_waiting_for_lag(20, 1);
     make_unresponsive(&world, SOURCE);
@@ -192,5 +193,5 @@ fn a_brief_interruption_is_tolerated() {
         world.time.sleep(Duration::from_secs(6)).await;
         world.state().change(SOURCE, resume_server);
     });
-    assert!(matches!(fact, Fact::CaughtUp(_)), "{fact:?}");
+    assert_matches!(fact, Fact::CaughtUp(_));
 }

@@ -1,6 +1,8 @@
 //! The command slot: the newest command runs once, older ones are canceled, and a command is first-hand only if no
 //! process can have started it.
 
+use std::assert_matches;
+
 use bloodraven_controllers::common::command_slot::{CommandSlot, Decision};
 use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_sim::WorldBuilder;
@@ -61,10 +63,7 @@ fn a_duplicate_is_not_executed_concurrently() {
             .0
             .first_hand
     );
-    assert!(matches!(
-        slot.handle_command(&about, command.clone(), true),
-        Decision::Duplicate
-    ));
+    assert_matches!(slot.handle_command(&about, command.clone(), true), Decision::Duplicate);
     slot.record_result(&about, command.name(), None);
     assert!(!expect_started(slot.handle_command(&about, command, false)).0.first_hand);
 }
@@ -106,10 +105,7 @@ fn a_newer_record_supersedes_commands() {
     let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
     slot.handle_record(&next_revision(&about), true);
     assert!(cancel.is_set());
-    assert!(matches!(
-        slot.handle_command(&about, command.clone(), true),
-        Decision::Stale
-    ));
+    assert_matches!(slot.handle_command(&about, command.clone(), true), Decision::Stale);
 
     let mut slot = CommandSlot::default();
     let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
@@ -159,10 +155,7 @@ fn late_messages_of_a_finished_run_do_not_cancel_the_next() {
     assert!(given.first_hand);
     slot.handle_record(&next_revision(&before), false);
     slot.handle_record(&before, true);
-    assert!(matches!(
-        slot.handle_command(&before, command.clone(), true),
-        Decision::Stale
-    ));
+    assert_matches!(slot.handle_command(&before, command.clone(), true), Decision::Stale);
     assert!(!cancel.is_set());
 
     let mut slot = CommandSlot::default();
@@ -187,10 +180,7 @@ fn a_late_command_of_an_earlier_run_stops_nothing() {
             slot.handle_record(&about, true);
         }
         let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
-        assert!(matches!(
-            slot.handle_command(&late, command.clone(), true),
-            Decision::Stale
-        ));
+        assert_matches!(slot.handle_command(&late, command.clone(), true), Decision::Stale);
         assert!(!cancel.is_set());
         let next = RunRef {
             epoch: late.epoch.next(),

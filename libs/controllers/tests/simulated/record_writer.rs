@@ -1,5 +1,6 @@
 //! The record writer persists before it publishes, settles ambiguous writes, and drops facts about other records.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -123,7 +124,7 @@ fn nothing_is_sent_without_a_commit() {
     let about = world.command().unwrap().0;
     let mut writer = world.writer();
     let handled = world.run(writer.handle_fact(&about, fenced())).unwrap();
-    assert!(matches!(handled, InputResult::Retry(_)), "{handled:?}");
+    assert_matches!(handled, InputResult::Retry(_));
     assert_eq!(count_messages(&world), 0);
     world.state().api.forbids_status = None;
     assert_eq!(
@@ -493,7 +494,7 @@ fn a_pass_ends_although_the_api_server_is_unresponsive() {
     world.at(FaultPoint::AfterWrite, |state| state.api.is_reachable = false);
     let mut writer = world.writer();
     let (handled, took) = timed(&world, || world.run(writer.handle_fact(&about, drained())).unwrap());
-    assert!(matches!(handled, InputResult::Retry(_)), "{handled:?}");
+    assert_matches!(handled, InputResult::Retry(_));
     assert_took(took, 0.0..=50.0, "a pass, a write and its settling");
     world.state().api.is_reachable = true;
     assert_eq!(

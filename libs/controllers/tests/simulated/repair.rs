@@ -1,5 +1,6 @@
 //! Repairs: making a fenced primary writable again and fencing a forbidden writer, but only on complete evidence.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_controllers::topology_manager::repair::{
@@ -112,7 +113,7 @@ fn an_unwritable_status_does_not_block_the_reassert() {
         };
         assert_eq!(holder(group), owner);
         let now = Timestamp::from_unix_seconds(2_000_000_000);
-        assert!(matches!(take(group, &updater(), now), Err(ClaimRefusal::Other { .. })));
+        assert_matches!(take(group, &updater(), now), Err(ClaimRefusal::Other { .. }));
     });
     assert_eq!(try_reassert(&world).unwrap().site, SiteName::new(SOURCE));
     assert!(world.state().server(SOURCE).unwrap().accepts_writes());
@@ -130,7 +131,7 @@ fn an_unwritable_status_does_not_block_the_reassert() {
     world.state().api.forbids_status = Some(403);
     let (key, value) = (RECOVERY_CLAIM.to_owned(), left.to_annotation().unwrap());
     world.state().edit(|group| _ = group.annotations.insert(key, value));
-    assert!(matches!(try_reassert(&world), Err(Blocked::Owned(_))));
+    assert_matches!(try_reassert(&world), Err(Blocked::Owned(_)));
     let mut writer = world.writer();
     let scenario = async {
         writer.handle_input(Input::Tick).await;
@@ -223,7 +224,7 @@ fn a_lost_claim_stops_the_repair() {
             });
         });
         let refused = try_reassert(&world).unwrap_err();
-        assert!(matches!(refused, Blocked::Owned(Claim::Other { .. })), "{refused}");
+        assert_matches!(refused, Blocked::Owned(Claim::Other { .. }), "{refused}");
         assert_eq!(
             world.journal().count_applied(SOURCE, Kind::OpenForWrites),
             0,
@@ -235,7 +236,7 @@ fn a_lost_claim_stops_the_repair() {
     let world = fenced_world();
     world.advance_to_phase(Phase::Fencing);
     let refused = try_reassert(&world);
-    assert!(matches!(refused, Err(Blocked::Owned(Claim::Planned { .. }))));
+    assert_matches!(refused, Err(Blocked::Owned(Claim::Planned { .. })));
     assert_eq!(world.journal().count_applied(SOURCE, Kind::OpenForWrites), 0);
 }
 
@@ -245,7 +246,7 @@ fn a_lost_claim_stops_the_repair() {
 fn a_failed_reassert_counts_toward_the_rate_limit() {
     let world = fenced_world();
     world.inject_fault(SOURCE, Kind::OpenForWrites, Fault::Refuse(1227));
-    assert!(matches!(try_reassert(&world), Err(Blocked::Server(_))));
+    assert_matches!(try_reassert(&world), Err(Blocked::Server(_)));
     let group = world.group();
     assert_eq!(holder(&group), Claim::Free);
     assert_eq!(group.status.reassert.unwrap().state, StepState::Intended);
@@ -284,8 +285,9 @@ fn a_writable_reader_is_fenced() {
         assert!(fenced.super_read_only && fenced.applications.is_empty());
         assert!(world.journal().emitted_events().contains(&EventReason::SiteFenced));
         assert_eq!(world.violations(), Vec::<String>::new());
-        assert!(
-            matches!(fence_foreign_site(&world, site), Err(Blocked::Other(_))),
+        assert_matches!(
+            fence_foreign_site(&world, site),
+            Err(Blocked::Other(_)),
             "once is enough"
         );
         assert_eq!(world.journal().role_changes(site), changes);
@@ -417,7 +419,7 @@ fn the_last_writer_is_never_fenced() {
     let world = split_brain_world();
     world.advance_to_phase(Phase::Fencing);
     world.state().change(SOURCE, Server::open);
-    assert!(matches!(resolve(&world), Err(Blocked::Owned(Claim::Planned { .. }))));
+    assert_matches!(resolve(&world), Err(Blocked::Owned(Claim::Planned { .. })));
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
@@ -453,10 +455,7 @@ fn crash_at_every_await(prepare: fn() -> World, repair: Repair, is_done: fn(&Wor
         let again = || repair(&world, OWNER, u64::MAX).unwrap();
         world.run(world.time.sleep(Duration::from_secs(5))).unwrap();
         if matches!(holder(&world.group()), Claim::Other { .. }) {
-            assert!(
-                matches!(again(), Err(Blocked::Owned(_))),
-                "{awaits}: the claim keeps others out"
-            );
+            assert_matches!(again(), Err(Blocked::Owned(_)), "{awaits}: the claim keeps others out");
             world.state().edit(expire_claim);
         }
         let was_done = is_done(&world);

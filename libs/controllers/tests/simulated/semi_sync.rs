@@ -1,5 +1,7 @@
 //! Enforcing `spec.durability: SemiSync`, and the order of steps when a former primary becomes a replica.
 
+use std::assert_matches;
+
 use bloodraven_controllers::replica::{PassError, converge, reconcile_semi_sync};
 use bloodraven_failover::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
@@ -157,7 +159,7 @@ fn a_setting_that_cannot_be_applied_is_reported() {
             ..ClaimStatus::default()
         });
     });
-    assert!(matches!(run_pass(&world, PEER), Err(PassError::Busy)));
+    assert_matches!(run_pass(&world, PEER), Err(PassError::Busy));
     assert_eq!(world.journal().count_applied(PEER, Kind::SetSemiSyncReplica), 0);
 }
 
@@ -270,7 +272,7 @@ fn an_interrupted_return_of_a_spare_is_completed_under_a_claim() {
         server.channels[0].source_uuid = Some(uuid_of(TARGET));
     });
     world.inject_fault(PEER, Kind::ReceiveFrom, Fault::Refuse(1205));
-    assert!(matches!(run_pass(&world, PEER), Err(PassError::Server(_))));
+    assert_matches!(run_pass(&world, PEER), Err(PassError::Server(_)));
     run_pass(&world, PEER).unwrap();
     let channel = world.state().server(PEER).unwrap().channels[0].clone();
     assert!(channel.io_started);

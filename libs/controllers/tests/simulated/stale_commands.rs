@@ -1,5 +1,6 @@
 //! The claim is reread before each step, so a stale command changes no server.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_controllers::common::step_context::Refused;
@@ -19,10 +20,7 @@ fn a_stale_command_is_not_started() {
         let world = world_in_phase(phase);
         let given = first_hand_command(&world);
         world.state().edit(advance_revision);
-        assert!(
-            matches!(execute_command(&world, given), Err(Refused::NotLive(_))),
-            "{phase}"
-        );
+        assert_matches!(execute_command(&world, given), Err(Refused::NotLive(_)), "{phase}");
         let statement = world
             .journal()
             .position(|event| matches!(event, Event::Statement { .. }));
@@ -36,7 +34,7 @@ fn statements_sent_until(world: &World, point: FaultPoint, change: fn(&mut Group
     let case = format!("{point:?}");
     world.at(point, move |state| state.edit(change));
     let outcome = execute_command(world, first_hand_command(world));
-    assert!(matches!(outcome, Err(Refused::NotLive(_))), "{case}: {outcome:?}");
+    assert_matches!(outcome, Err(Refused::NotLive(_)), "{case}: {outcome:?}");
     world.journal().role_changes(site)
 }
 

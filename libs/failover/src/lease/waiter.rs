@@ -232,6 +232,8 @@ impl Waiter {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bloodraven_types::{ObjectUid, ResourceVersion};
     use uuid::Uuid;
 
@@ -290,7 +292,7 @@ mod tests {
             }
         );
         waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(3), 0), at(200));
-        assert!(matches!(waiter.verdict(&pdx, at(90_000)), Verdict::NoConsent { .. }));
+        assert_matches!(waiter.verdict(&pdx, at(90_000)), Verdict::NoConsent { .. });
         waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(4), 0), at(300));
         let Verdict::Wait { remaining, what } = waiter.verdict(&pdx, at(21_099)) else {
             panic!("too early");
@@ -323,7 +325,7 @@ mod tests {
         let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 10, 1)), at(0));
         waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
         waiter.record_fence_proof(ServerUuid::new(Uuid::from_u128(9)));
-        assert!(matches!(waiter.verdict(&pdx, at(1)), Verdict::Wait { .. }));
+        assert_matches!(waiter.verdict(&pdx, at(1)), Verdict::Wait { .. });
         let released = revoked_lease(&lease(LeaseState::Released, 10, 2));
         let again = waiter.clone().after_repeated_revocation(released, at(1));
         assert_eq!(again.verdict(&pdx, at(1)), Verdict::MakeWritable(Proof::Released));
@@ -343,9 +345,9 @@ mod tests {
         let released = waiter
             .clone()
             .after_repeated_revocation(revoked_lease(&lease(LeaseState::Released, 10, 2)), at(2));
-        assert!(matches!(released.verdict(&pdx, at(2)), Verdict::MakeWritable(_)));
+        assert_matches!(released.verdict(&pdx, at(2)), Verdict::MakeWritable(_));
         let given_again = waiter.after_repeated_revocation(revoked_lease(&lease(LeaseState::Held, 10, 3)), at(2));
-        assert!(matches!(given_again.verdict(&pdx, at(3)), Verdict::Wait { .. }));
+        assert_matches!(given_again.verdict(&pdx, at(3)), Verdict::Wait { .. });
     }
 
     /// X-LEASE-02: a candidate unknown to the holder is promoted only after a site that the holder must ask has also
@@ -359,13 +361,14 @@ mod tests {
         };
         let mut waiter = Waiter::from_revocation(revoked_lease(&held), at(0));
         waiter.record_consent(&sjc.site, consent(LeaseEpoch::new(9), 0), at(0));
-        assert!(
-            matches!(waiter.verdict(&sjc, at(60_000)), Verdict::NoConsent { .. }),
+        assert_matches!(
+            waiter.verdict(&sjc, at(60_000)),
+            Verdict::NoConsent { .. },
             "pdx may promise on"
         );
         assert!(waiter.lacks_consent_of(&pdx.site) && !waiter.lacks_consent_of(&sjc.site));
         waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 20_000), at(0));
-        assert!(matches!(waiter.verdict(&sjc, at(20_900)), Verdict::Wait { .. }));
+        assert_matches!(waiter.verdict(&sjc, at(20_900)), Verdict::Wait { .. });
         assert_eq!(waiter.verdict(&sjc, at(21_000)), Verdict::MakeWritable(Proof::Expired));
     }
 
@@ -376,7 +379,7 @@ mod tests {
         let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 10, 1)), at(0));
         waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
         let again = waiter.after_repeated_revocation(revoked_lease(&lease(LeaseState::Held, 3, 2)), at(10_000));
-        assert!(matches!(again.verdict(&pdx, at(20_499)), Verdict::Wait { .. }));
+        assert_matches!(again.verdict(&pdx, at(20_499)), Verdict::Wait { .. });
         assert_eq!(again.verdict(&pdx, at(20_500)), Verdict::MakeWritable(Proof::Expired));
     }
 }

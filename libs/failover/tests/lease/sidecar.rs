@@ -1,5 +1,6 @@
 //! The sidecar's state machine: the work that it requests from its I/O shell in each scenario.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -143,7 +144,7 @@ fn a_held_epoch_is_persisted() {
     let sidecar = renewed_sidecar();
     assert_eq!(sidecar.promise_record().consented, LeaseEpoch::new(5));
     let answer = restart_sidecar(&sidecar).handle_request(at(1), Some(&"pdx".into()), &promise(4));
-    assert!(matches!(answer, SidecarAnswer::Refused(_)), "{answer:?}");
+    assert_matches!(answer, SidecarAnswer::Refused(_));
 }
 
 /// A promise is part of the state to persist before responding, and a consent reports the promise's remaining time.
@@ -151,10 +152,10 @@ fn a_held_epoch_is_persisted() {
 #[test]
 fn a_promise_is_persisted_before_it_is_sent() {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
-    assert!(matches!(
+    assert_matches!(
         sidecar.handle_request(at(0), Some(&"pdx".into()), &promise(4)),
         SidecarAnswer::Promise(_)
-    ));
+    );
     let kept = PromiseRecord {
         consented: LeaseEpoch::default(),
         longest: Some(LeaseDuration::seconds(10)),
@@ -176,10 +177,10 @@ fn the_guard_lock_and_offline_mode_follow_the_lease() {
     let mut sidecar = renewed_sidecar();
     assert!(has_guard_lock_request(&sidecar.handle(at(40), Event::Tick)));
     let paused = sidecar.handle(at(60_000), Event::Tick);
-    assert!(matches!(
+    assert_matches!(
         paused.as_slice(),
         [Work::Report(Notice::FenceStarted(_)), Work::Fence, ..]
-    ));
+    );
     assert!(!has_guard_lock_request(&paused), "{paused:?}");
     let escalation = sidecar.handle(at(61_100), Event::Tick);
     assert!(escalation.contains(&Work::EnableOfflineMode), "{escalation:?}");
@@ -336,15 +337,15 @@ fn a_missing_record_is_waited_for() {
     let mut sidecar = Sidecar::new(SiteName::from("pdx"), left, at(0));
     assert_eq!(consent(&mut sidecar, 1), None, "how long a lease is is not known");
     sidecar.handle(at(2), spec_read(true));
-    assert!(matches!(
+    assert_matches!(
         sidecar.handle_request(at(500), Some(&"pdx".into()), &promise(4)),
         SidecarAnswer::Refused(_)
-    ));
+    );
     assert_eq!(consent(&mut sidecar, 500), Some(Duration::from_millis(10_000)));
-    assert!(matches!(
+    assert_matches!(
         sidecar.handle_request(at(10_600), Some(&"pdx".into()), &promise(5)),
         SidecarAnswer::Promise(_)
-    ));
+    );
 }
 
 /// A sidecar whose own server is writable refuses promises in any epoch, and the refusal delays no candidate. An API
@@ -354,17 +355,17 @@ fn a_missing_record_is_waited_for() {
 fn a_writable_site_refuses_promises() {
     let mut sidecar = renewed_sidecar();
     let before = consent(&mut sidecar, 50);
-    assert!(matches!(
+    assert_matches!(
         sidecar.handle_request(at(60), Some(&"pdx".into()), &promise(9)),
         SidecarAnswer::Refused(_)
-    ));
+    );
     assert_eq!((before, consent(&mut sidecar, 70)), (Some(Duration::ZERO), before));
     sidecar.handle(at(300), probed(290, false, false));
     sidecar.handle(at(305), Event::Lease(Input::RequestFailed));
-    assert!(matches!(
+    assert_matches!(
         sidecar.handle_request(at(310), Some(&"pdx".into()), &promise(9)),
         SidecarAnswer::Promise(_)
-    ));
+    );
 }
 
 /// Another site than the known holder gets a promise only for a newer epoch, and only while the lease cannot be read.

@@ -1,5 +1,7 @@
 //! Admission: validation, waits, deadlines, cooldowns, and state left by an earlier run.
 
+use std::assert_matches;
+
 use bloodraven_failover::{Input, Refusal, planned};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
 use bloodraven_types::enums::{DeferReason, OnCooldown, RecoveryState};
@@ -172,7 +174,7 @@ fn a_stale_grant_is_requested_again() {
         for _ in 0..3 {
             world.deliver(facts::granted_at(Some(at(40 + wrong))));
             assert_eq!(world.phase(), Phase::Admitting);
-            assert!(matches!(world.command(), Command::ProbeGrant(_)));
+            assert_matches!(world.command(), Command::ProbeGrant(_));
         }
         assert_eq!(world.run().admission.wait_reason, Some(WaitReason::PreflightFailed));
         assert!(world.run().admission.wait_detail.as_ref().unwrap().contains("clock"));
@@ -276,7 +278,7 @@ fn a_cooldown_defers() {
     assert_eq!(world.run().admission.deadline_time, Some(at(320)));
     assert_eq!(world.run().start_time, at(0), "the run began when it got its id");
     assert_eq!(world.count_events(EventReason::PlannedFailoverStarted), 1);
-    assert!(matches!(world.command(), Command::ProbeGrant(_)));
+    assert_matches!(world.command(), Command::ProbeGrant(_));
 }
 
 /// A cooldown found while waiting defers a run only if it is not yet validated and still has its annotation; otherwise
@@ -377,7 +379,7 @@ fn only_a_validated_run_asks_for_the_claim() {
     world.group.status.active_site = Some(site(IAD));
     world.deliver(facts::granted());
     assert_eq!(world.phase(), Phase::Admitting);
-    assert!(matches!(world.command(), Command::ProbeGrant(_)));
+    assert_matches!(world.command(), Command::ProbeGrant(_));
 }
 
 /// A grant is rechecked against the object, so changes since the probes ran are taken into account. spec: PF-ADM-03

@@ -1,5 +1,7 @@
 //! Authority changes while a run holds the claim.
 
+use std::assert_matches;
+
 use bloodraven_failover::ownership::claim::{NotLive, check_claimed};
 use bloodraven_failover::status::history;
 use bloodraven_types::annotation::{LAST_FAILOVER, LAST_FAILOVER_TARGET};
@@ -25,11 +27,9 @@ fn no_statement_is_sent_after_another_failover() {
             "{phase}"
         );
         record_other_failover(&mut world);
-        assert!(
-            matches!(
-                check_claimed(&world.group, &world.run_ref(), None, at(0)),
-                Err(NotLive::OtherFailoverRecorded { .. })
-            ),
+        assert_matches!(
+            check_claimed(&world.group, &world.run_ref(), None, at(0)),
+            Err(NotLive::OtherFailoverRecorded { .. }),
             "{phase}"
         );
     }

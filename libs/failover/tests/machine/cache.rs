@@ -1,5 +1,7 @@
 //! The cache phases of a run, as decided from the record.
 
+use std::assert_matches;
+
 use bloodraven_types::enums::OnSyncTimeout::{Fail, Proceed};
 use bloodraven_types::record::{OffsetState, Sessions, TakeoverMethod};
 use bloodraven_types::{Command, ConfigDuration, Outcome, Phase, Reason, StepState, Warning};
@@ -189,7 +191,7 @@ fn the_policy_decides_when_the_cache_fails() {
             cause(&mut world);
             assert_eq!(world.rollback_reason(), reason);
             assert!(world.run().promotion.is_none(), "nothing was intended for the target");
-            assert!(matches!(world.command(), Command::Unfence(_)));
+            assert_matches!(world.command(), Command::Unfence(_));
             world.deliver(facts::unfenced());
             assert_eq!(world.ending(), (Outcome::RolledBack, Some(reason)));
             assert_eq!(world.group.status.active_site, active);

@@ -1,5 +1,7 @@
 //! A stale cache neither replaces nor overwrites a more complete one. spec: X-CCH-01
 
+use std::assert_matches;
+
 use bloodraven_failover::cache_topology::CacheProbe::{self, Gone};
 use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, record_master};
 use bloodraven_types::cache::CachePhase;
@@ -50,7 +52,7 @@ fn the_most_complete_replica_is_a_donor() {
         .set_probe(PDX, replica(FRA, true, "two", 100))
         .poll_times(3)
         .action;
-    assert!(matches!(action, Some(CacheAction::TakeOver { target, .. }) if target == site(PDX)));
+    assert_matches!(action, Some(CacheAction::TakeOver { target, .. }) if target == site(PDX));
 }
 
 /// A replica that trails a busy master by less than one poll is promoted without a wait.
@@ -144,6 +146,6 @@ fn a_ring_is_broken_at_its_most_complete_cache() {
             .set_probe(IAD, restarted(last_master))
             .set_probe(FRA, fra);
         let action = caches.poll_times(3).action;
-        assert!(matches!(action, Some(CacheAction::Promote { target, .. }) if target == site(expected)));
+        assert_matches!(action, Some(CacheAction::Promote { target, .. }) if target == site(expected));
     }
 }

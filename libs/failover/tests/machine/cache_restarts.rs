@@ -1,5 +1,7 @@
 //! Cache restarts: which cache is the master afterwards, which caches are attached, and which Events are emitted.
 
+use std::assert_matches;
+
 use bloodraven_failover::cache_topology::CacheProbe::{self, Gone, Loading};
 use bloodraven_failover::cache_topology::{
     CacheAction, CachePromotionCause, Pairing, evaluate_pairing, sites_to_compare,
@@ -195,7 +197,7 @@ fn obstacles_are_distinguished() {
         Pairing::Obstructed(obstacle) => Some(obstacle.kind),
         Pairing::Linked { .. } | Pairing::Attachable => None,
     };
-    assert!(matches!(judge(&Caches::settled(), IAD, PDX), Pairing::Linked { .. }));
+    assert_matches!(judge(&Caches::settled(), IAD, PDX), Pairing::Linked { .. });
     for probe in [
         replica(IAD, false, "one", 90),
         replica(FRA, true, "one", 100),

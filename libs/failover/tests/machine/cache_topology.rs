@@ -1,5 +1,7 @@
 //! Cache topology outside runs: choosing the master, attaching replicas, and protecting data.
 
+use std::assert_matches;
+
 use bloodraven_failover::cache_topology::CacheProbe::{Gone, Loading, Refused};
 use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CachePromotionCause, vacate_request};
 use bloodraven_types::annotation::VACATE_CACHE;
@@ -86,7 +88,7 @@ fn traffic_follows_a_switchover() {
     assert_eq!(plan.disconnect_sites, [site(IAD)]);
     let plan = caches.poll();
     // The third cache still follows the old master and is repointed.
-    assert!(matches!(plan.action, Some(CacheAction::Attach { site: attached, .. }) if attached == site(FRA)));
+    assert_matches!(plan.action, Some(CacheAction::Attach { site: attached, .. }) if attached == site(FRA));
     let cuts: Vec<usize> = (0..3).map(|_| caches.poll().disconnect_sites.len()).collect();
     assert_eq!(
         cuts,
@@ -228,7 +230,7 @@ fn a_cache_left_behind_by_a_run_moves_later() {
     let plan = caches.assert_stable(CachePhase::Ready);
     assert!(plan.status.message.contains("will be retried at"), "{plan:?}");
     let action = (0..20).find_map(|_| caches.poll().action);
-    assert!(matches!(action, Some(CacheAction::TakeOver { .. })), "{action:?}");
+    assert_matches!(action, Some(CacheAction::TakeOver { .. }));
 }
 
 /// If a new master restarts empty, replicas that hold the only remaining data are not attached to it, and clients are
@@ -347,10 +349,7 @@ fn nothing_is_done_while_a_run_or_another_controller_owns_the_group() {
         // The debounce restarts once the group is free.
         let status = &mut caches.group.status;
         (status.planned_failover, status.planned_failover_hold, status.claim) = (None, None, None);
-        assert!(matches!(
-            caches.poll_times(3).action,
-            None | Some(CacheAction::Promote { .. })
-        ));
+        assert_matches!(caches.poll_times(3).action, None | Some(CacheAction::Promote { .. }));
     }
 }
 
@@ -436,7 +435,7 @@ fn a_ring_of_replicas_gets_a_master() {
     // The result is the same without the status.
     let mut caches = ring();
     caches.group.status.dragonfly = None;
-    assert!(matches!(caches.poll_times(3).action, Some(CacheAction::Promote { target, .. }) if target == site(IAD)));
+    assert_matches!(caches.poll_times(3).action, Some(CacheAction::Promote { target, .. }) if target == site(IAD));
     for probe in [unresponsive(), Loading, replica("elsewhere", true, "theirs", 7)] {
         assert_eq!(ring().set_probe(FRA, probe).poll_times(10).action, None);
     }

@@ -1,5 +1,7 @@
 //! Who may change roles, as determined from one read of the object.
 
+use std::assert_matches;
+
 use bloodraven_failover::ownership::claim::{self, Claim, NotLive, check_claimed, check_live, holder};
 use bloodraven_types::annotation::CONFIRMED;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -144,39 +146,34 @@ fn a_command_is_valid_only_for_its_record() {
     let about = world.run_ref();
     let check = |group: &Group, about: &RunRef| check_claimed(group, about, Some(at(30)), at(29));
     assert_eq!(check(&world.group, &about), Ok(()));
-    assert!(matches!(
-        check_live(&world.group, &about, Some(at(30)), at(30)),
-        Err(NotLive::DeadlinePassed { deadline }) if deadline == at(30)
-    ));
+    assert_matches!(check_live(&world.group, &about, Some(at(30)), at(30)),
+        Err(NotLive::DeadlinePassed { deadline }) if deadline == at(30));
     assert_eq!(check_live(&world.group, &about, None, at(9000)), Ok(()));
 
     let mut recreated = world.group.clone();
     recreated.uid = ObjectUid::new("uid-2");
-    assert!(matches!(check(&recreated, &about), Err(NotLive::Recreated { .. })));
+    assert_matches!(check(&recreated, &about), Err(NotLive::Recreated { .. }));
     let other = RunRef {
         run_id: RunId::new(Uuid::from_u128(5)),
         ..about.clone()
     };
-    assert!(matches!(check(&world.group, &other), Err(NotLive::OtherRun { .. })));
+    assert_matches!(check(&world.group, &other), Err(NotLive::OtherRun { .. }));
     for revision in [about.revision.get() - 1, about.revision.get() + 1] {
         let other = RunRef {
             revision: Revision::new(revision),
             ..about.clone()
         };
-        assert!(matches!(
-            check(&world.group, &other),
-            Err(NotLive::OtherRevision { .. })
-        ));
+        assert_matches!(check(&world.group, &other), Err(NotLive::OtherRevision { .. }));
     }
     let other = RunRef {
         epoch: about.epoch.next(),
         ..about.clone()
     };
-    assert!(matches!(check(&world.group, &other), Err(NotLive::OtherEpoch { .. })));
-    assert!(matches!(
+    assert_matches!(check(&world.group, &other), Err(NotLive::OtherEpoch { .. }));
+    assert_matches!(
         check(&groups::orders(), &about),
         Err(NotLive::OtherRun { found: None, .. })
-    ));
+    );
 }
 
 /// No command of a finished run is valid, and a run without the claim may not change roles. spec: PF-CLM-04 report: B52
@@ -191,10 +188,10 @@ fn a_run_without_the_claim_changes_no_role() {
     }
     let mut world = World::at_phase(Phase::Promoting);
     world.group.status.planned_failover_hold = Some(groups::hold(world.run().run_id));
-    assert!(matches!(
+    assert_matches!(
         check_claimed(&world.group, &world.run_ref(), None, at(0)),
         Err(NotLive::NotClaimed { .. })
-    ));
+    );
 }
 
 /// A group recreated under the same name inherits no run, claim or epoch, and rejects the old object's commands.
@@ -208,11 +205,9 @@ fn a_recreated_group_inherits_nothing() {
     assert_eq!(group.epoch(), Epoch::default());
     assert!(check_live(&group, &old.run_ref(), None, at(0)).is_err());
     group.status = old.group.status.clone();
-    assert!(
-        matches!(
-            check_live(&group, &old.run_ref(), None, at(0)),
-            Err(NotLive::Recreated { .. })
-        ),
+    assert_matches!(
+        check_live(&group, &old.run_ref(), None, at(0)),
+        Err(NotLive::Recreated { .. }),
         "even with the old status restored into it"
     );
 }

@@ -1,5 +1,6 @@
 //! The claim as other actors take, renew and release it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_failover::fitness::code;
@@ -80,14 +81,12 @@ fn only_the_holder_releases() {
         (ClaimKind::PlannedFailover, "updater"),
     ] {
         let refused = release(&held, kind, owner).unwrap_err();
-        assert!(
-            matches!(
-                refused,
-                ClaimRefusal::Other {
-                    kind: ClaimKind::Update,
-                    ..
-                }
-            ),
+        assert_matches!(
+            refused,
+            ClaimRefusal::Other {
+                kind: ClaimKind::Update,
+                ..
+            },
             "{refused}"
         );
     }
@@ -98,10 +97,10 @@ fn only_the_holder_releases() {
     // A planned run's claim cannot be released from outside, even under the run's ID.
     let world = World::at_phase(Phase::Draining);
     let owner = world.run().run_id.to_string();
-    assert!(matches!(
+    assert_matches!(
         release(&world.group, ClaimKind::PlannedFailover, &owner),
         Err(ClaimRefusal::Planned { .. })
-    ));
+    );
 }
 
 /// A planned run excludes other actors only while it holds the claim, not while it waits for admission.
@@ -123,10 +122,7 @@ fn a_run_excludes_others_while_it_owns_the_claim() {
     let mut held = groups::orders();
     held.status.planned_failover_hold = Some(groups::hold(RunId::new(Uuid::from_u128(5))));
     let refused = take(&held, &claimant(ClaimKind::Recovery, "updater"), at(5)).unwrap_err();
-    assert!(
-        matches!(refused, ClaimRefusal::Held { since: Some(_), .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, ClaimRefusal::Held { since: Some(_), .. }, "{refused}");
     let mut legacy = groups::orders();
     legacy.status.legacy_run = Some(serde_json::json!({ "phase": "Resuming" }));
     let refused = take(&legacy, &claimant(ClaimKind::Update, "updater"), at(5));
@@ -227,7 +223,7 @@ fn a_rotation_of_the_target_is_not_waited_for() {
         }
     }
     let unknown = take(&groups::orders(), &rotation(Some("nowhere")), at(0));
-    assert!(matches!(unknown, Err(ClaimRefusal::UnknownSite { .. })), "{unknown:?}");
+    assert_matches!(unknown, Err(ClaimRefusal::UnknownSite { .. }));
 }
 
 /// A renewal keeps the claim's epoch and start time, increments the renewal count, and keeps the time to live unless it

@@ -1,5 +1,6 @@
 //! Deployment holds, and the reservation that ordered updates and in-place restores refuse.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_failover::Effect;
@@ -81,7 +82,7 @@ fn a_renewal_extends_the_wait() {
     world.tick_after(1);
     assert_eq!(world.phase(), Phase::Admitting);
     assert_eq!(world.run().admission.deadline_time, Some(at(62 + 120)));
-    assert!(matches!(world.command(), Command::ProbeGrant(_)));
+    assert_matches!(world.command(), Command::ProbeGrant(_));
 }
 
 /// A hold that is lifted early lets the run proceed when the request is next redelivered; until then, redelivery

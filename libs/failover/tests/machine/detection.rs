@@ -1,5 +1,6 @@
 //! Failure detection: per-site debouncing, and the primary's state as derived from all sites.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -162,8 +163,9 @@ fn heartbeats_count_and_thread_flags_do_not() {
     };
     assert_eq!(alive, site(IAD));
     assert!(detail.contains("was recently in contact with it"), "{detail}");
-    assert!(
-        matches!(watch.primary_state(LeaseSight::Lapsed), PrimaryState::Lost(_)),
+    assert_matches!(
+        watch.primary_state(LeaseSight::Lapsed),
+        PrimaryState::Lost(_),
         "a primary that does not renew accepts no writes, whatever its dump threads send"
     );
 }
@@ -206,11 +208,8 @@ fn a_saturated_primary_is_not_lost() {
         });
     }
     assert_eq!(watch.state(IAD), SiteState::Saturated);
-    assert!(matches!(
-        watch.primary_state(LeaseSight::Renewed),
-        PrimaryState::Alive { .. }
-    ));
-    assert!(matches!(watch.primary_state(LeaseSight::Lapsed), PrimaryState::Lost(_)));
+    assert_matches!(watch.primary_state(LeaseSight::Renewed), PrimaryState::Alive { .. });
+    assert_matches!(watch.primary_state(LeaseSight::Lapsed), PrimaryState::Lost(_));
 }
 
 /// A lease released by the sidecar plus one failed probe detects mysqld's death without debouncing; a released lease
@@ -288,7 +287,7 @@ fn a_server_that_refuses_application_writes_is_not_the_primary() {
     assert_eq!(watch.primary_state(LeaseSight::Renewed), PrimaryState::NoPrimary);
     watch.poll_times(3, &[(PDX, read_only(PDX))]);
     let state = watch.primary_state(LeaseSight::Renewed);
-    assert!(matches!(state, PrimaryState::SplitBrain(_)), "{state:?}");
+    assert_matches!(state, PrimaryState::SplitBrain(_));
 }
 
 /// A server without `gtid_mode=ON` is reported outside any run, by name and with the fix, regardless of its role.

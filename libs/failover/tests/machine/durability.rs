@@ -1,6 +1,8 @@
 //! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
 //! primary is lost.
 
+use std::assert_matches;
+
 use bloodraven_failover::durability::{CONFIRMED_BY_SHUTDOWN, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target, waits_for_shutdown};
 use bloodraven_failover::planned::spare_ackers::{abandoned_targets, hand_over};
@@ -360,7 +362,7 @@ fn a_site_that_could_not_keep_the_lease_ranks_lower() {
 fn a_missing_received_transaction_blocks_the_promotion() {
     let (mut group, surveyed) = survey(1, &[(PDX, 99), (FRA, 90)]);
     let first = choose_target(&group, &surveyed, true, None);
-    assert!(matches!(first.choice, Choice::Promote { .. }));
+    assert_matches!(first.choice, Choice::Promote { .. });
     let remembered = first.candidates.iter().find(|candidate| candidate.name == site(PDX));
     assert_eq!(remembered.unwrap().unapplied_gtid, Some(gtids(IAD, "91-99")));
     group.status.emergency.as_mut().unwrap().candidates = first.candidates;

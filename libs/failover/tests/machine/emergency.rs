@@ -1,5 +1,7 @@
 //! The emergency failover state machine: step order, waits, crash recovery, and no promotion without proof.
 
+use std::assert_matches;
+
 use bloodraven_failover::emergency::{Input, can_handle_loss, check_claimed, commands, should_report_loss};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_WITHOUT_LEASE};
@@ -29,14 +31,14 @@ fn an_emergency_failover_runs_its_steps_in_order() {
     fixture.deliver(lost());
     assert_eq!(fixture.phase(), EmergencyPhase::Revoking);
     assert_eq!(fixture.run().epoch, before.next());
-    assert!(matches!(
+    assert_matches!(
         claim::holder(&fixture.group),
         Claim::Other {
             kind: ClaimKind::Emergency,
             ..
         }
-    ));
-    assert!(matches!(fixture.command(), Command::EndLease(_)));
+    );
+    assert_matches!(fixture.command(), Command::EndLease(_));
     fixture.deliver(revoked());
     assert_eq!(fixture.run().wait_reason, Some(EmergencyWaitReason::LeaseNotEnded));
     fixture.now = 11;
@@ -55,7 +57,7 @@ fn an_emergency_failover_runs_its_steps_in_order() {
     assert_eq!(drain.gtid_set, gtids(IAD, "1-100"));
     fixture.deliver(drained());
     assert_eq!(fixture.run().promotion.as_ref().unwrap().state, StepState::Intended);
-    assert!(matches!(fixture.command(), Command::PromoteCandidate(_)));
+    assert_matches!(fixture.command(), Command::PromoteCandidate(_));
     fixture.now = 12;
     fixture.deliver(promoted());
     let record = fixture.group.status.last_failover.clone().unwrap();
@@ -63,7 +65,7 @@ fn an_emergency_failover_runs_its_steps_in_order() {
     assert_eq!(record.promotion_gtid_executed, Some(gtids(IAD, "1-100")));
     assert_eq!(fixture.group.status.topology_generation, 1);
     assert_eq!(claim::holder(&fixture.group), Claim::Free);
-    assert!(matches!(fixture.command(), Command::PublishEmergency(_)));
+    assert_matches!(fixture.command(), Command::PublishEmergency(_));
     fixture.deliver(published());
     assert_eq!(fixture.outcome(), EmergencyOutcome::Promoted);
     assert!(commands(&fixture.group).is_empty());

@@ -1,5 +1,7 @@
 //! The pre-write gate and the progress of an interrupted promotion, evaluated from the servers' responses.
 
+use std::assert_matches;
+
 use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{
     GateRefusal, Peers, ProbeResults, PromotionBinding, TargetState, check_pre_write_gate, check_promotable,
@@ -251,10 +253,7 @@ fn an_unexpectedly_writable_target_is_refused() {
     let mut past = primary(PDX);
     past.gtid_executed = gtids(IAD, "1-101");
     for target in [with_channel, short, foreign, past] {
-        assert!(
-            matches!(state(&target), TargetState::UnexpectedlyWritable { .. }),
-            "{target:?}"
-        );
+        assert_matches!(state(&target), TargetState::UnexpectedlyWritable { .. }, "{target:?}");
         let refused = check_gate(&target, &fenced(), &facts::fenced_set()).unwrap_err();
         assert_eq!(refused.reason, Reason::ExecuteFailed);
     }

@@ -1,6 +1,8 @@
 //! Persistently failing status writes, the terminal marker that ends the run without them, and the record that follows
 //! the marker.
 
+use std::assert_matches;
+
 use bloodraven_failover::ownership::claim::{Claim, check_live, has_ended, holder, live_run};
 use bloodraven_failover::planned::follow_up;
 use bloodraven_failover::planned::marked::is_terminal_record_pending;
@@ -337,7 +339,7 @@ fn the_marked_run_is_recorded_before_a_new_request() {
         (world.run().run_id, world.ending().0),
         (ended, Outcome::PromotedUnconfirmed)
     );
-    assert!(matches!(follows, Input::Requested { .. }));
+    assert_matches!(follows, Input::Requested { .. });
     world.advance_clock(200);
     world.input(follows).unwrap();
     assert_ne!(world.run().run_id, ended);

@@ -1,5 +1,7 @@
 //! The re-assert: which site is named, and which live responses allow making it writable.
 
+use std::assert_matches;
+
 use bloodraven_failover::checks::judge::{ProbeError, ProbeResults};
 use bloodraven_failover::repair::reassert::{
     ReassertObstacle, check_preconditions, earliest_retry_time, identify_primary,
@@ -185,17 +187,13 @@ fn any_failed_precondition_prevents_the_reassert() {
         let mut unresponsive = all_sites_read_only();
         servers::make_unreachable(&mut unresponsive, name);
         let refused = check_preconditions(&group, &iad(), &unresponsive).unwrap_err();
-        assert!(
-            matches!(refused, ReassertObstacle::Unreachable { site: of, .. } if of == site(name)),
-            "{name}"
-        );
+        assert_matches!(refused, ReassertObstacle::Unreachable { site: of, .. } if of == site(name),
+            "{name}");
         let mut unasked = all_sites_read_only();
         unasked.remove(&site(name));
-        assert!(
-            matches!(
-                check_preconditions(&group, &iad(), &unasked),
-                Err(ReassertObstacle::Unreachable { .. })
-            ),
+        assert_matches!(
+            check_preconditions(&group, &iad(), &unasked),
+            Err(ReassertObstacle::Unreachable { .. }),
             "{name}"
         );
 
@@ -221,16 +219,16 @@ fn any_failed_precondition_prevents_the_reassert() {
 
     let mut replaced = all_sites_read_only();
     servers::observation_mut(&mut replaced, IAD).server_uuid = server("elsewhere");
-    assert!(matches!(
+    assert_matches!(
         check_preconditions(&group, &iad(), &replaced),
         Err(ReassertObstacle::Replaced { .. })
-    ));
+    );
     let mut twins = all_sites_read_only();
     servers::observation_mut(&mut twins, AMS).server_uuid = server(IAD);
-    assert!(matches!(
+    assert_matches!(
         check_preconditions(&group, &iad(), &twins),
         Err(ReassertObstacle::SameServer { .. })
-    ));
+    );
     let mut follows = all_sites_read_only();
     servers::observation_mut(&mut follows, IAD).channels = vec![servers::channel()];
     assert_eq!(
@@ -239,10 +237,10 @@ fn any_failed_precondition_prevents_the_reassert() {
     );
     let mut gone = group.clone();
     gone.spec.sites.retain(|spec| spec.name != site(IAD));
-    assert!(matches!(
+    assert_matches!(
         check_preconditions(&gone, &iad(), &all_sites_read_only()),
         Err(ReassertObstacle::Unreachable { .. })
-    ));
+    );
 }
 
 /// The named server must have the recorded set and every transaction that another site executed or received; missing
@@ -269,19 +267,19 @@ fn the_server_must_have_every_transaction() {
         }
         let mut junk = all_sites_read_only();
         servers::observation_mut(&mut junk, name).gtid_executed = "junk".to_owned();
-        assert!(matches!(
+        assert_matches!(
             check_preconditions(&group, &iad(), &junk),
             Err(ReassertObstacle::InvalidGtid { .. })
-        ));
+        );
     }
     let recorded = IdentifiedPrimary {
         gtid_set: Some(more),
         ..iad()
     };
-    assert!(matches!(
+    assert_matches!(
         check_preconditions(&group, &recorded, &all_sites_read_only()),
         Err(ReassertObstacle::Incomplete { .. })
-    ));
+    );
     let mut ahead = all_sites_read_only();
     servers::observation_mut(&mut ahead, IAD).gtid_executed = gtids(IAD, "1-200");
     assert_eq!(

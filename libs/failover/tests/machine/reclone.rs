@@ -1,5 +1,7 @@
 //! Recloning a site: which requests are accepted, which donor is used, and how a site without data is treated.
 
+use std::assert_matches;
+
 use bloodraven_failover::Refusal;
 use bloodraven_failover::checks::judge::ProbeError;
 use bloodraven_failover::emergency::choose_target;
@@ -85,10 +87,10 @@ fn a_reclone_does_not_interrupt_another_actor() {
     group.status.claim = Some(groups::other_claim(ClaimKind::Restore));
     assert_refused(&group, "fra:confirm=orders", "held for Restore by another-program");
     group.status.claim.as_mut().unwrap().kind = Some(ClaimKind::Recovery);
-    assert!(matches!(decide(&group, "fra:confirm=orders"), RequestDecision::Wait(_)));
+    assert_matches!(decide(&group, "fra:confirm=orders"), RequestDecision::Wait(_));
     let busy = group_with_reclone(ReclonePhase::Cloning);
     assert_eq!(decide(&busy, "pdx:confirm=orders"), RequestDecision::InProgress);
-    assert!(matches!(decide(&busy, "fra:confirm=orders"), RequestDecision::Wait(_)));
+    assert_matches!(decide(&busy, "fra:confirm=orders"), RequestDecision::Wait(_));
 }
 
 /// A replica that may lack data which predates GTIDs never donates, even after a failover, and one with weaker evidence
@@ -134,7 +136,7 @@ fn replicas_are_preferred_as_donors() {
     assert_eq!(donors(&answers), [IAD]);
     servers::observation_mut(&mut answers, PDX).super_read_only = false;
     let why = survey(&group, &site(PDX), &answers).unwrap_err();
-    assert!(matches!(why, SurveyError::RecipientWritable(_)), "{why}");
+    assert_matches!(why, SurveyError::RecipientWritable(_), "{why}");
 }
 
 /// Transactions that the site only received are discarded too, so they are part of the set to confirm. spec: X-LAST-01
@@ -167,10 +169,10 @@ fn a_gtid_set_alone_does_not_prove_a_clone() {
     assert_eq!(seen(&gtids(IAD, "1-4"), None), Progress::Failed);
     assert_eq!(seen(&format!("{whole},{GIVEN_UP}:1"), None), Progress::Failed);
     assert_eq!(seen(&whole, None), Progress::Cloned);
-    assert!(matches!(
+    assert_matches!(
         progress(reclone, &Err(ProbeError::Failed("gone".to_owned()))),
         Progress::Unresponsive(_)
-    ));
+    );
 }
 
 /// A site that has given up its data is neither a candidate nor a reason to wait in an emergency failover, whatever set

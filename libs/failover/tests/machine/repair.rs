@@ -1,5 +1,6 @@
 //! Automatic repairs: the action for each observed state, including while another actor or run holds the claim.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_failover::health::detection::PrimaryState;
@@ -158,8 +159,9 @@ fn a_claim_or_a_hold_blocks_repairs() {
     for group in claimed_groups() {
         for state in [split_brain(), PrimaryState::NoPrimary] {
             let found = decide(&group, &state);
-            assert!(
-                matches!(found, RepairDecision::Deferred { .. }),
+            assert_matches!(
+                found,
+                RepairDecision::Deferred { .. },
                 "{found:?} of {:?}",
                 group.status.claim
             );
@@ -173,8 +175,9 @@ fn a_claim_or_a_hold_blocks_repairs() {
         ttl: Some(ConfigDuration::seconds(30)),
     };
     own.status = take(&own, &claimant, at(999)).unwrap().status;
-    assert!(
-        matches!(decide(&own, &PrimaryState::NoPrimary), RepairDecision::Reassert(_)),
+    assert_matches!(
+        decide(&own, &PrimaryState::NoPrimary),
+        RepairDecision::Reassert(_),
         "its own claim is not in the topology manager's way"
     );
 }
@@ -189,7 +192,7 @@ fn an_emergency_failover_blocks_repairs() {
         let found = decide(&group, &PrimaryState::NoPrimary);
         match phase {
             EmergencyPhase::Detected | EmergencyPhase::Ended => {
-                assert!(matches!(found, RepairDecision::Reassert(_)), "{phase}: {found:?}");
+                assert_matches!(found, RepairDecision::Reassert(_), "{phase}: {found:?}");
             }
             EmergencyPhase::Revoking
             | EmergencyPhase::WaitingForLease
@@ -283,7 +286,7 @@ fn a_state_must_persist_before_it_is_repaired() {
         just(&split_brain(), poll - Duration::from_millis(1)),
         RepairDecision::Nothing
     );
-    assert!(matches!(just(&split_brain(), poll), RepairDecision::ResolveSplit(_)));
+    assert_matches!(just(&split_brain(), poll), RepairDecision::ResolveSplit(_));
 
     group.status.reassert = Some(Box::new(bloodraven_types::Reassert {
         site: site(IAD),
@@ -293,15 +296,12 @@ fn a_state_must_persist_before_it_is_repaired() {
         state: bloodraven_types::StepState::Applied,
     }));
     let early = decide(&group, &PrimaryState::NoPrimary);
-    assert!(
-        matches!(early, RepairDecision::ReassertLater { until, .. } if until == at(1005)),
-        "{early:?}"
-    );
+    assert_matches!(early, RepairDecision::ReassertLater { until, .. } if until == at(1005));
     assert_eq!(early.to_event().unwrap().0, EventReason::NoPrimaryDetected);
-    assert!(matches!(
+    assert_matches!(
         decide_at(&group, &PrimaryState::NoPrimary, LONG_DURATION, at(1005)),
         RepairDecision::Reassert(_)
-    ));
+    );
     let unnamed = decide(&groups::orders(), &PrimaryState::NoPrimary);
     assert_eq!(
         (unnamed.to_event().unwrap().0, unnamed),

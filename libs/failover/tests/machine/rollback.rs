@@ -1,5 +1,7 @@
 //! Rolling back a planned failover.
 
+use std::assert_matches;
+
 use bloodraven_types::fact::PromotionReach::NothingWritten;
 use bloodraven_types::fact::{Fact, UnfenceFailed, UnfenceObstacle};
 use bloodraven_types::{Command, EventReason, Outcome, Phase, Reason, Warning};
@@ -59,7 +61,7 @@ fn a_failure_rolls_the_run_back_with_its_reason() {
         let cache = world.run().dragonfly.as_ref();
         assert!(cache.is_none_or(|cache| cache.reason.is_none()), "{phase} {reason}");
         if phase == Phase::Promoting {
-            assert!(matches!(world.command(), Command::RestoreTarget(_)), "{reason}");
+            assert_matches!(world.command(), Command::RestoreTarget(_), "{reason}");
         } else {
             let unfence = world.unfence_command();
             assert_eq!(unfence.retry, reason != Reason::SourceLost, "{phase} {reason}");

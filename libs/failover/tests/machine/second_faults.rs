@@ -1,5 +1,7 @@
 //! The emergency choice in groups that had a problem before they lost their primary.
 
+use std::assert_matches;
+
 use bloodraven_failover::emergency::{Choice, choose_target};
 use bloodraven_failover::fitness::code;
 use bloodraven_types::Group;
@@ -39,27 +41,21 @@ fn choose(group: &Group, received: &str) -> Choice {
 }
 
 fn assert_waits(choice: &Choice, evidence: &str) {
-    assert!(
-        matches!(choice, Choice::Wait(wait) if wait.detail.contains(evidence)),
-        "{choice:?}"
-    );
+    assert_matches!(choice, Choice::Wait(wait) if wait.detail.contains(evidence));
 }
 
 /// A change to `Async` during the outage does not give up acknowledged commits that a reachable site has.
 #[test]
 fn a_change_to_async_keeps_acknowledged_commits() {
     let choice = choose(&after_loss(Durability::Async, &[]), "1-120");
-    assert!(
-        matches!(&choice, Choice::Promote { goal, .. } if goal.count() == 120),
-        "{choice:?}"
-    );
+    assert_matches!(&choice, Choice::Promote { goal, .. } if goal.count() == 120);
 }
 
 /// A candidate is not promoted if its only acknowledger would diverge by applying its relay log.
 #[test]
 fn an_acknowledger_that_is_ahead_does_not_count() {
     let group = after_loss(Durability::SemiSync, &[FRA]);
-    assert!(matches!(choose(&group, "1-100"), Choice::Promote { .. }));
+    assert_matches!(choose(&group, "1-100"), Choice::Promote { .. });
     assert_waits(&choose(&group, "1-101"), "has transactions that the candidate lacks");
 }
 

@@ -1,5 +1,6 @@
 //! Commits that hang: when they are reported, what is blamed, and when they lead to a failover.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_failover::fitness::{self, code};
@@ -119,6 +120,6 @@ fn a_blocked_primary_cannot_be_a_donor() {
         groups::status_of(&mut monitor.group, FRA).replicating = has_replica;
         reclone::evaluate_request(&monitor.group, &request, "topology-manager 1")
     };
-    assert!(matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("only donor")));
-    assert!(matches!(ask(true), RequestDecision::Begin));
+    assert_matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("only donor"));
+    assert_matches!(ask(true), RequestDecision::Begin);
 }

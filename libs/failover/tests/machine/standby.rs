@@ -1,5 +1,7 @@
 //! The decisions about a group that follows an outside source.
 
+use std::assert_matches;
+
 use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Follow, Mandate, Plan, Then};
 use bloodraven_failover::standby::cutover::{Verdict, judge};
 use bloodraven_failover::standby::handover::{Handover, Options, Step};
@@ -176,10 +178,7 @@ fn a_waiting_cutover_survives_a_silent_source() {
         at(0),
     ));
     let silent = Finding::new(SourceState::Unreachable, "Too many connections");
-    assert!(matches!(
-        judge(&group, &request, &view(IAD, 10), Err(&silent)),
-        Verdict::Wait(_)
-    ));
+    assert_matches!(judge(&group, &request, &view(IAD, 10), Err(&silent)), Verdict::Wait(_));
 }
 
 /// Transactions that the source has lost stay errant after it has used their GTIDs again.

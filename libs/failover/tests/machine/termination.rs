@@ -1,5 +1,6 @@
 //! Moving the primary away from a terminating pod.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -145,7 +146,7 @@ fn only_the_active_site_bypasses_the_cooldown_and_holds() {
         validate(&world.group, &site(PDX), at(0))
     };
     assert_eq!(check(&mut cooling, PDX), Err(Refusal::Cooldown { until: at(290) }));
-    assert!(matches!(check(&mut held, PDX), Err(Refusal::Hold { .. })));
+    assert_matches!(check(&mut held, PDX), Err(Refusal::Hold { .. }));
     assert_eq!(check(&mut cooling, IAD), Ok(()));
     assert_eq!(check(&mut held, IAD), Ok(()));
 }

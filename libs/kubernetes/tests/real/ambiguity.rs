@@ -1,5 +1,6 @@
 //! The store's errors when the API server does not respond.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::ProcessName;
@@ -30,7 +31,7 @@ async fn an_unresponsive_server_makes_a_write_ambiguous() {
     cluster.lab.pause(&ProcessName::KubeApiserver).await.unwrap();
     let started = Instant::now();
     let result = store.write_status(&group, &status(&group)).await;
-    assert!(matches!(result, Err(StoreError::Ambiguous { .. })), "{result:?}");
+    assert_matches!(result, Err(StoreError::Ambiguous { .. }));
     assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
     cluster.lab.resume(&ProcessName::KubeApiserver).await.unwrap();
 
@@ -38,11 +39,11 @@ async fn an_unresponsive_server_makes_a_write_ambiguous() {
     let now = wait_for_group(&store, &key, |_| true).await;
     if now.resource_version == group.resource_version {
         let again = store.write_status(&now, &status(&now)).await;
-        assert!(matches!(again, Ok(_) | Err(StoreError::Conflict { .. })), "{again:?}");
+        assert_matches!(again, Ok(_) | Err(StoreError::Conflict { .. }));
     }
     let committed = wait_for_group(&store, &key, |group| group.epoch() == Epoch::new(1)).await;
     let conflict = store.write_status(&group, &status(&group)).await;
-    assert!(matches!(conflict, Err(StoreError::Conflict { .. })), "{conflict:?}");
+    assert_matches!(conflict, Err(StoreError::Conflict { .. }));
     assert_eq!(store.get(&key).await.unwrap(), committed);
 }
 
@@ -57,9 +58,9 @@ async fn requests_to_a_dead_server_are_ambiguous_until_it_restarts() {
     cluster.lab.kill(&ProcessName::KubeApiserver).await.unwrap();
     let started = Instant::now();
     let write = store.write_status(&group, &status(&group)).await;
-    assert!(matches!(write, Err(StoreError::Ambiguous { .. })), "{write:?}");
+    assert_matches!(write, Err(StoreError::Ambiguous { .. }));
     let read = store.get(&key).await;
-    assert!(matches!(read, Err(StoreError::Ambiguous { .. })), "{read:?}");
+    assert_matches!(read, Err(StoreError::Ambiguous { .. }));
     assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
     cluster.lab.start(&ProcessName::KubeApiserver).await.unwrap();
     let same = wait_for_group(&store, &key, |_| true).await;

@@ -1,5 +1,6 @@
 //! The leader election Lease on a real API server, with a controller's own permissions.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -81,10 +82,7 @@ async fn only_one_write_per_version_is_accepted() {
         one.write_leader_lease(Some(&released), &content(Some("a/1"), 2)).await
     ));
     let stranger = leaders(&cluster, "bloodraven-claimant").await;
-    assert!(matches!(
-        stranger.read_leader_lease().await,
-        Err(LeaderError::Failed { .. })
-    ));
+    assert_matches!(stranger.read_leader_lease().await, Err(LeaderError::Failed { .. }));
 }
 
 /// A process that has lost leadership can still read, but its writes are not sent. report: B42

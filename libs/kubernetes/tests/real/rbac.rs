@@ -1,5 +1,6 @@
 //! RBAC: each binary has the permissions that it needs and no others.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_ports::{AnnotationChanges, GroupStore, LeaseError, LeaseStore, SitesUpdate, StoreError};
@@ -146,7 +147,7 @@ async fn check_sidecar_leases(cluster: &Cluster) {
     sidecar.dry_run_lease_write(&own, None, &content).await.unwrap();
     let created = sidecar.write_lease(&own, None, &content).await.unwrap();
     let again = sidecar.write_lease(&own, None, &content).await;
-    assert!(matches!(again, Err(LeaseError::Conflict { .. })), "{again:?}");
+    assert_matches!(again, Err(LeaseError::Conflict { .. }));
     sidecar.write_lease(&own, Some(&created), &content).await.unwrap();
 
     let is_refused = |outcome| matches!(outcome, Err(LeaseError::Refused { code: 403, .. }));

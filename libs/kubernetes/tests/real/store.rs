@@ -1,5 +1,7 @@
 //! Conditional writes on a real API server.
 
+use std::assert_matches;
+
 use bloodraven_ports::{AnnotationChanges, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::group::{ClaimStatus, SiteStatus};
 use bloodraven_types::{Epoch, Group, SiteState, annotation};
@@ -63,13 +65,10 @@ async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
     let group = store.get(&key).await.unwrap();
     let former = store.write_status(&group, &epoch(&group, 7)).await.unwrap();
     cluster.kubectl(&["delete", "mfg", "orders"], None).unwrap();
-    assert!(matches!(store.get(&key).await, Err(StoreError::NotFound { .. })));
+    assert_matches!(store.get(&key).await, Err(StoreError::NotFound { .. }));
     // The server may report a missing object or a uid mismatch. Either way nothing was written.
     let gone = store.write_status(&former, &epoch(&former, 8)).await;
-    assert!(
-        matches!(gone, Err(StoreError::NotFound { .. } | StoreError::Conflict { .. })),
-        "{gone:?}"
-    );
+    assert_matches!(gone, Err(StoreError::NotFound { .. } | StoreError::Conflict { .. }));
 
     cluster.create_example();
     let recreated = store.get(&key).await.unwrap();

@@ -1,5 +1,6 @@
 //! The calls that send several statements in one round trip.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -159,10 +160,7 @@ async fn a_late_detachment_resets_nothing() {
     let cut = network.apply([LinkRule::everywhere(LinkFault::Cut)]);
     let sent = Instant::now();
     let outcome = late.detach_and_observe().await;
-    assert!(
-        matches!(outcome, Err(DatabaseError::OutcomeUnknown { .. })),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(DatabaseError::OutcomeUnknown { .. }));
     drop(late);
     tokio::time::sleep_until(sent + Duration::from_secs(6)).await;
     drop(cut);

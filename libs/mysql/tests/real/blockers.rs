@@ -1,5 +1,6 @@
 //! Sessions that would block a fence are identified in advance.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_lab::Lab;
@@ -33,10 +34,7 @@ async fn a_long_update_is_reported_and_can_be_killed() {
     assert!(found.seconds >= 1, "{found:?}");
     assert_eq!(session.fence_blockers(Duration::from_secs(3600)).await.unwrap(), []);
     let outcome = session.set_super_read_only().await;
-    assert!(
-        matches!(outcome, Err(DatabaseError::Refused { code: 1205, .. })),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(DatabaseError::Refused { code: 1205, .. }));
     assert!(session.observe().await.unwrap().serves_writes());
 
     session.kill(found.id).await.unwrap();
@@ -136,10 +134,7 @@ async fn an_unacknowledged_commit_is_reported() {
     assert_eq!(found.id, id);
     assert!(found.what.contains("semi-sync"), "{found:?}");
     let outcome = session.set_super_read_only().await;
-    assert!(
-        matches!(outcome, Err(DatabaseError::Refused { code: 1205, .. })),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(DatabaseError::Refused { code: 1205, .. }));
     assert!(session.observe().await.unwrap().is_writable());
 
     // The client loses its connection, but the session on the server keeps waiting.
@@ -148,10 +143,7 @@ async fn an_unacknowledged_commit_is_reported() {
     let found = session.fence_blockers(SECOND).await.unwrap();
     assert_eq!(found.iter().map(|blocker| blocker.id).collect::<Vec<_>>(), [id]);
     let outcome = session.set_super_read_only().await;
-    assert!(
-        matches!(outcome, Err(DatabaseError::Refused { code: 1205, .. })),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(DatabaseError::Refused { code: 1205, .. }));
 
     let mut admin = root(&lab, SOURCE).await;
     admin

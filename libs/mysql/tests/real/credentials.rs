@@ -1,5 +1,6 @@
 //! The password that the controllers use, and the hosts to which they never send it.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use bloodraven_mysql::{MysqlDatabase, MysqlOptions};
@@ -50,10 +51,8 @@ async fn no_credentials_are_sent_to_a_disallowed_host() {
         on_replica.repoint_receiver(&other).await.unwrap_err(),
         on_replica.clone_from(&other).await.unwrap_err(),
     ] {
-        assert!(
-            matches!(&refused, DatabaseError::Refused { detail, .. } if detail.contains("127.0.0.2")),
-            "{refused}"
-        );
+        assert_matches!(&refused, DatabaseError::Refused { detail, .. } if detail.contains("127.0.0.2"),
+            "{refused}");
     }
     let channels = on_replica.observe().await.unwrap().channels;
     assert_eq!(channels[0].source_host, "127.0.0.1");
@@ -76,10 +75,7 @@ async fn a_replaced_password_is_used_by_the_next_login() {
     let replaced = format!("ALTER USER '{}'@'%' IDENTIFIED BY 'another one'", account.user);
     admin.query_drop(replaced).await.unwrap();
     let refused = database.open(&at).await.map(drop).unwrap_err();
-    assert!(
-        matches!(refused, DatabaseError::Refused { code: 1045, .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, DatabaseError::Refused { code: 1045, .. }, "{refused}");
     *current.lock().unwrap() = "another one".to_owned();
     database.open(&at).await.unwrap().ping().await.unwrap();
     before.ping().await.unwrap();

@@ -1,6 +1,7 @@
 //! TLS for sessions and replication, on servers that require it. All servers of a lab have certificates from one CA,
 //! without a host name, as MySQL generates them.
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::Command;
 
@@ -205,7 +206,7 @@ async fn sessions_verify_according_to_the_tls_mode() {
     let nameless = open(ClientTls::new(TlsMode::VerifyIdentity, authority.clone()))
         .await
         .unwrap_err();
-    assert!(matches!(nameless, DatabaseError::Unreachable { .. }), "{nameless}");
+    assert_matches!(nameless, DatabaseError::Unreachable { .. }, "{nameless}");
     issue_source_certificate(&lab).await;
     open(ClientTls::new(TlsMode::VerifyIdentity, authority.clone()))
         .await
@@ -253,10 +254,7 @@ async fn sessions_verify_according_to_the_tls_mode() {
             .await
     };
     login(with).await.unwrap();
-    assert!(matches!(
-        login(without).await,
-        Err(DatabaseError::Refused { code: 1045, .. })
-    ));
+    assert_matches!(login(without).await, Err(DatabaseError::Refused { code: 1045, .. }));
 }
 
 /// With `require_secure_transport`, a sidecar connects over TCP only with TLS, and over the Unix socket without it.

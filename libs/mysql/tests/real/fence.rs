@@ -1,5 +1,6 @@
 //! The writes that a fence stops, and the sessions that it does not wait for.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::{AfterRejection, MysqlAccount, Wait, Writer, WriterOptions};
@@ -95,15 +96,12 @@ async fn a_table_lock_fails_the_fence() {
     let outcome = session.set_super_read_only().await;
     let took = started.elapsed();
 
-    assert!(
-        matches!(
-            &outcome,
-            Err(DatabaseError::Refused {
-                code: LOCK_WAIT_TIMEOUT,
-                ..
-            })
-        ),
-        "{outcome:?}"
+    assert_matches!(
+        &outcome,
+        Err(DatabaseError::Refused {
+            code: LOCK_WAIT_TIMEOUT,
+            ..
+        })
     );
     assert!(took < Duration::from_millis(2500), "the refusal took {took:?}");
     let observed = session.observe().await.unwrap();
@@ -221,10 +219,8 @@ fn start_writer(server: impl Into<Opts>, statement: String) -> Writer {
 async fn stop_writer(writer: Writer) -> u64 {
     let log = writer.stop().await;
     for error in &log.errors {
-        assert!(
-            matches!(error, mysql_async::Error::Server(error) if error.code == READ_ONLY),
-            "{error}"
-        );
+        assert_matches!(error, mysql_async::Error::Server(error) if error.code == READ_ONLY,
+            "{error}");
     }
     log.acknowledged.len() as u64
 }

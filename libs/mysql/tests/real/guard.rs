@@ -1,5 +1,6 @@
 //! The guard inside mysqld: when it fences, what cannot block it, and fencing under a backup lock.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::Lab;
@@ -261,8 +262,5 @@ async fn a_refused_connection_does_not_prove_an_exit() {
         pid_file: Some(node.socket.with_extension("missing")),
     });
     let probe = server.probe().await;
-    assert!(
-        matches!(probe, Err(bloodraven_ports::LocalError::Unresponsive(_))),
-        "{probe:?}"
-    );
+    assert_matches!(probe, Err(bloodraven_ports::LocalError::Unresponsive(_)));
 }

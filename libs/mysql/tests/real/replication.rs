@@ -1,5 +1,6 @@
 //! Observing a server's replication, and pointing it at another source.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_lab::{Lab, ProcessName};
@@ -170,17 +171,14 @@ async fn a_refused_change_reveals_no_secret() {
     };
     let mut on_replica = session_with(&lab, REPLICA, options).await;
     let refused = on_replica.change_source(&source(&lab)).await.unwrap_err();
-    assert!(
-        matches!(refused, DatabaseError::Refused { code: 3081, .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, DatabaseError::Refused { code: 3081, .. }, "{refused}");
     assert!(!format!("{refused} {refused:?}").contains("n0t-to-be"), "{refused:?}");
     let invalid = ReplicationSource {
         host: "iad', SOURCE_USER='x".to_owned(),
         port: 3306,
     };
     let refused = on_replica.change_source(&invalid).await.unwrap_err();
-    assert!(matches!(refused, DatabaseError::Refused { code: 0, .. }), "{refused}");
+    assert_matches!(refused, DatabaseError::Refused { code: 0, .. }, "{refused}");
     on_replica.stop_replica().await.unwrap();
     on_replica.stop_replica().await.unwrap();
     on_replica.change_source(&source(&lab)).await.unwrap();
@@ -315,10 +313,7 @@ async fn replication_recovers_from_a_lost_relay_log() {
     let mut on_replica = session(&lab, REPLICA).await;
     on_replica.change_source(&source(&lab)).await.unwrap();
     let refused = on_replica.start_replica().await.unwrap_err();
-    assert!(
-        matches!(refused, DatabaseError::Refused { code: 1872, .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, DatabaseError::Refused { code: 1872, .. }, "{refused}");
 
     on_replica.change_source(&source(&lab)).await.unwrap();
     on_replica.start_replica().await.unwrap();

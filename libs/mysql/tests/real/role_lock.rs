@@ -1,5 +1,6 @@
 //! Only one session at a time holds a server's role lock.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_lab::{FaultNetwork, LinkFault, LinkRule, Wait};
@@ -30,13 +31,10 @@ async fn a_stalled_holder_cannot_change_a_role() {
     assert_eq!(taken.killed_holder, Some(stalled_id));
     assert!(!is_listed(&mut admin, stalled_id).await);
     let late = stalled.make_writable().await;
-    assert!(matches!(late, Err(DatabaseError::Killed { .. })), "{late:?}");
+    assert_matches!(late, Err(DatabaseError::Killed { .. }));
     assert_eq!(read_only_flags(&mut admin).await, (true, true));
     let later_still = stalled.make_writable().await;
-    assert!(
-        matches!(later_still, Err(DatabaseError::Unreachable { .. })),
-        "{later_still:?}"
-    );
+    assert_matches!(later_still, Err(DatabaseError::Unreachable { .. }));
     assert_eq!(read_only_flags(&mut admin).await, (true, true));
     // Killing the old holder did not affect the new one.
     assert_eq!(next.acquire_role_lock().await.unwrap().killed_holder, None);
@@ -75,10 +73,7 @@ async fn a_late_unfence_has_no_effect() {
     let cut = network.apply([LinkRule::everywhere(LinkFault::Cut)]);
     let sent = Instant::now();
     let outcome = session.make_writable().await;
-    assert!(
-        matches!(outcome, Err(DatabaseError::OutcomeUnknown { .. })),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(DatabaseError::OutcomeUnknown { .. }));
     drop(session);
     tokio::time::sleep_until(sent + Duration::from_secs(6)).await;
     drop(cut);

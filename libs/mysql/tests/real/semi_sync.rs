@@ -1,5 +1,7 @@
 //! Fencing while commits wait for acknowledgements that never arrive: no client is told that such a commit is durable.
 
+use std::assert_matches;
+
 use bloodraven_lab::Lab;
 use bloodraven_mysql::MysqlSession;
 use bloodraven_ports::{DatabaseError, DatabaseSession as _, LocalDatabase as _, RoleStatements};
@@ -33,10 +35,7 @@ async fn start_waiting_commit(hint: &str) -> (Lab, MysqlSession, JoinHandle<mysq
 async fn a_fence_does_not_acknowledge_a_waiting_commit() {
     let (_lab, mut session, commit) = start_waiting_commit("semi-fence").await;
     let refused = session.set_super_read_only().await;
-    assert!(
-        matches!(refused, Err(DatabaseError::Refused { code: 1205, .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(DatabaseError::Refused { code: 1205, .. }));
     session.fence_with_unacknowledged_commits().await.unwrap();
     assert!(
         commit.await.unwrap().is_err(),

@@ -1,5 +1,6 @@
 //! Identifying and killing application sessions.
 
+use std::assert_matches;
 use std::net::{IpAddr, Ipv6Addr, TcpListener};
 
 use bloodraven_mysql::{ClientTls, MysqlDatabase, MysqlOptions};
@@ -66,10 +67,7 @@ async fn refused_is_not_unreachable() {
         .open(&address(&lab, SOURCE))
         .await
         .unwrap_err();
-    assert!(
-        matches!(refused, DatabaseError::Refused { code: 1045, .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, DatabaseError::Refused { code: 1045, .. }, "{refused}");
     assert!(!refused.is_unresponsive());
 
     let database = MysqlDatabase::new(options(&lab));
@@ -84,7 +82,7 @@ async fn refused_is_not_unreachable() {
         ..address(&lab, SOURCE)
     };
     let invalid = database.open(&invalid).await.unwrap_err();
-    assert!(matches!(invalid, DatabaseError::Unreachable { .. }), "{invalid}");
+    assert_matches!(invalid, DatabaseError::Unreachable { .. }, "{invalid}");
 }
 
 /// TLS is used when it is configured; `report: B71` in part.
@@ -101,7 +99,7 @@ async fn tls_is_used_when_configured() {
         MysqlDatabase::new(options).open(&address(&lab, SOURCE)).await
     };
     let clear = open(ClientTls::default()).await.unwrap_err();
-    assert!(matches!(clear, DatabaseError::Refused { code: 3159, .. }), "{clear}");
+    assert_matches!(clear, DatabaseError::Refused { code: 3159, .. }, "{clear}");
     let encrypted = ClientTls::new(TlsMode::Required, None);
     open(encrypted).await.unwrap().observe().await.unwrap();
 }

@@ -1,5 +1,6 @@
 //! A statement that times out or is cancelled is killed, not left running.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::ProcessName;
@@ -36,14 +37,12 @@ async fn a_late_statement_is_killed() {
 
     let outcome = session.set_super_read_only().await.unwrap_err();
 
-    assert!(
-        matches!(
-            outcome,
-            DatabaseError::Killed {
-                timeout: SHORT_TIMEOUT,
-                ..
-            }
-        ),
+    assert_matches!(
+        outcome,
+        DatabaseError::Killed {
+            timeout: SHORT_TIMEOUT,
+            ..
+        },
         "{outcome}"
     );
     assert!(!is_listed(&mut admin, id).await);
@@ -51,7 +50,7 @@ async fn a_late_statement_is_killed() {
     application.query_drop("INSERT INTO t (n) VALUES (4)").await.unwrap();
     assert_eq!(read_only_flags(&mut admin).await, (false, false));
     let outcome = session.observe().await.unwrap_err();
-    assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
+    assert_matches!(outcome, DatabaseError::Unreachable { .. }, "{outcome}");
 }
 
 /// Dropping the future of a running statement kills the statement on the server.
@@ -69,7 +68,7 @@ async fn a_dropped_future_kills_its_statement() {
     assert!(waiting.is_err());
     eventually("the statement is gone", async || !is_listed(&mut admin, id).await).await;
     let outcome = session.observe().await.unwrap_err();
-    assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
+    assert_matches!(outcome, DatabaseError::Unreachable { .. }, "{outcome}");
 }
 
 /// Dropping a session during a statement kills both.
@@ -115,7 +114,7 @@ async fn a_change_whose_session_is_killed_is_settled() {
     eventually("the fence waits", async || is_waiting_for_lock(&mut admin, id).await).await;
     admin.query_drop(format!("KILL {id}")).await.unwrap();
     let outcome = fence.await.unwrap().unwrap_err();
-    assert!(matches!(outcome, DatabaseError::Killed { .. }), "{outcome}");
+    assert_matches!(outcome, DatabaseError::Killed { .. }, "{outcome}");
     assert!(!is_listed(&mut admin, id).await);
     assert_eq!(read_only_flags(&mut admin).await, (false, false));
 }
@@ -139,7 +138,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
         "{outcome}"
     );
     let outcome = observer.observe().await.unwrap_err();
-    assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
+    assert_matches!(outcome, DatabaseError::Unreachable { .. }, "{outcome}");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     lab.resume(&ProcessName::mysql(SOURCE)).await.unwrap();
     // The change really was unsettled: the statement was in the server's socket all along.
@@ -169,7 +168,7 @@ async fn a_reused_connection_id_is_not_killed() {
 
     let outcome = before.make_writable().await.unwrap_err();
 
-    assert!(matches!(outcome, DatabaseError::Killed { .. }), "{outcome}");
+    assert_matches!(outcome, DatabaseError::Killed { .. }, "{outcome}");
     let answer: Option<u8> = other_client.query_first("SELECT 1").await.unwrap();
     assert_eq!(answer, Some(1));
     assert_eq!(read_only_flags(&mut root(&lab, SOURCE).await).await, (true, true));
@@ -223,7 +222,7 @@ async fn waiting_for_a_set_is_bounded() {
         .wait_for_executed("no set", Duration::from_secs(1))
         .await
         .unwrap_err();
-    assert!(matches!(malformed, DatabaseError::Refused { .. }), "{malformed}");
+    assert_matches!(malformed, DatabaseError::Refused { .. }, "{malformed}");
 }
 
 async fn is_waiting_for_lock(admin: &mut Conn, connection: u64) -> bool {

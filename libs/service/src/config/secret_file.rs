@@ -155,6 +155,8 @@ async fn poll_file(file: Weak<SecretFile>) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     async fn wait_for_password(password: &Password, expected: &str) {
@@ -184,9 +186,9 @@ mod tests {
             current: RwLock::new("second".into()),
         };
         std::fs::write(&path, "\n").unwrap();
-        assert!(matches!(file.reload(), Err(SecretFileError::Empty)));
+        assert_matches!(file.reload(), Err(SecretFileError::Empty));
         std::fs::remove_file(&path).unwrap();
-        assert!(matches!(file.reload(), Err(SecretFileError::Unreadable(_))));
+        assert_matches!(file.reload(), Err(SecretFileError::Unreadable(_)));
         assert_eq!(file.current().expose_secret(), "second");
         std::fs::write(&path, "third").unwrap();
         wait_for_password(&password, "third").await;

@@ -1,6 +1,7 @@
 //! The lab's API server: applied manifests, ServiceAccounts limited by RBAC, and a Service that follows labels.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic as tests may")]
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -84,7 +85,7 @@ async fn kubeconfigs_are_limited_by_their_roles() {
     assert!(admin.list(&ListParams::default()).await.is_ok());
 
     let unknown = lab.kubeconfig("writer").unwrap_err();
-    assert!(matches!(unknown, LabError::Unknown { .. }));
+    assert_matches!(unknown, LabError::Unknown { .. });
     assert!(unknown.to_string().contains("admin, reader"), "{unknown}");
 
     // The same kubeconfig works with kubectl.

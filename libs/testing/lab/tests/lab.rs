@@ -1,6 +1,7 @@
 //! The lab's own guarantees: isolation, completeness, full cleanup and accurate errors.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic as tests may")]
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -69,14 +70,14 @@ async fn a_failed_start_shows_the_log_and_leaves_nothing() {
     };
     let started = Instant::now();
     let error = Lab::up(options.clone()).await.unwrap_err();
-    assert!(matches!(error, LabError::Died { .. }), "{error}");
+    assert_matches!(error, LabError::Died { .. }, "{error}");
     assert!(
         error.to_string().contains("unknown variable 'no_such_option=1'"),
         "{error}"
     );
     assert!(started.elapsed() < Duration::from_secs(30));
     assert!(processes_mentioning(&options.name).is_empty());
-    assert!(matches!(Lab::attach(&options.name), Err(LabError::NoSuchLab { .. })));
+    assert_matches!(Lab::attach(&options.name), Err(LabError::NoSuchLab { .. }));
 }
 
 /// A NATS server allows 60 s for a login, far more than a client's own timeout, with a shared user or a list of users.
@@ -100,7 +101,7 @@ async fn nats_waits_for_a_slow_login() {
 async fn attach_status_and_down_work_from_elsewhere() {
     let options = LabOptions::for_test("attach").with_nats();
     let mut lab = Lab::up(options.clone()).await.unwrap();
-    assert!(matches!(Lab::up(options).await, Err(LabError::AlreadyUp { .. })));
+    assert_matches!(Lab::up(options).await, Err(LabError::AlreadyUp { .. }));
     let (name, dir) = (lab.name().to_owned(), lab.dir().to_path_buf());
     let mode = std::os::unix::fs::PermissionsExt::mode(&dir.join("lab.json").metadata().unwrap().permissions());
     assert_eq!(mode & 0o777, 0o600);
@@ -120,7 +121,7 @@ async fn attach_status_and_down_work_from_elsewhere() {
     let nats = ProcessName::Nats(3);
     attached.kill(&nats).await.unwrap();
     assert!(!attached.status().is_all_running());
-    assert!(matches!(attached.kill(&nats).await, Err(LabError::WrongState { .. })));
+    assert_matches!(attached.kill(&nats).await, Err(LabError::WrongState { .. }));
     attached.start(&nats).await.unwrap();
     attached.pause(&nats).await.unwrap();
     assert_eq!(attached.process_state(&nats).unwrap(), ProcessState::Paused);

@@ -348,6 +348,7 @@ fn to_i64(number: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Instant;
 
     use super::*;
@@ -526,10 +527,10 @@ mod tests {
             .unwrap()
             .pragma_update(None, "user_version", FORMAT_VERSION + 1)
             .unwrap();
-        assert!(matches!(load(&path), Err(LedgerError::StoreFormat { .. })));
-        assert!(matches!(
+        assert_matches!(load(&path), Err(LedgerError::StoreFormat { .. }));
+        assert_matches!(
             Recorder::start(&path, header("a")),
             Err(LedgerError::StoreFormat { .. })
-        ));
+        );
     }
 }

@@ -71,6 +71,8 @@ fn describe(command: &Command) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::{find_program, run};
     use crate::error::InstallError;
 
@@ -80,7 +82,7 @@ mod tests {
         let mut command = std::process::Command::new("sh");
         command.args(["-c", "echo lost >&2; exit 3"]);
         let error = run("mysql", &mut command).unwrap_err();
-        assert!(matches!(error, InstallError::Command { .. }));
+        assert_matches!(error, InstallError::Command { .. });
         let text = error.to_string();
         assert!(
             ["mysql", "sh -c", "exit status: 3", "lost"]

@@ -353,6 +353,8 @@ fn write_sums(part: Part, files: &[PathBuf]) -> Result<(), InstallError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::{InstallError, SYSTEM_PACKAGES, TOOLS, missing_tools};
 
     /// All missing tools are reported together, with one install command that lists each package once.
@@ -372,7 +374,7 @@ mod tests {
     #[test]
     fn a_system_without_apt_is_unsupported() {
         let error = missing_tools(|program| program != "apt-get", false);
-        assert!(matches!(error, Some(InstallError::UnsupportedSystem)), "{error:?}");
+        assert_matches!(error, Some(InstallError::UnsupportedSystem));
     }
 
     /// Every tool that a minimal Debian system lacks is in the package list of CI and the README.

@@ -1,6 +1,7 @@
 //! The simulated world gives the same guarantees as the real one, fails in the same ways, and reports violations.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails by panicking")]
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -190,7 +191,7 @@ fn an_unresponsive_server_causes_timeouts() {
         world.state().change(SOURCE, |server| server.link = Link::Unresponsive);
         let began = world.time.now();
         let error = source.observe().await.unwrap_err();
-        assert!(matches!(error, DatabaseError::Unreachable { .. }), "{error}");
+        assert_matches!(error, DatabaseError::Unreachable { .. }, "{error}");
         assert_eq!(world.time.now() - began, STATEMENT_TIMEOUT);
         let address = source.address().clone();
         assert!(world.database().open(&address).await.is_err());
@@ -250,7 +251,7 @@ fn a_lingering_session_keeps_its_lock() {
             .state()
             .change(SOURCE, |server| server.role_lock_holder_killable = false);
         let error = session(&world, SOURCE).await.acquire_role_lock().await.unwrap_err();
-        assert!(matches!(error, DatabaseError::RoleLockHeld { .. }), "{error}");
+        assert_matches!(error, DatabaseError::RoleLockHeld { .. }, "{error}");
     });
 }
 
@@ -267,15 +268,12 @@ fn writes_are_conditional() {
         let same = store.write_annotations(&second, &set("1")).await.unwrap();
         assert_eq!(second.resource_version, same.resource_version);
         let stale = store.write_annotations(&first, &set("2")).await;
-        assert!(matches!(stale, Err(StoreError::Conflict { .. })));
+        assert_matches!(stale, Err(StoreError::Conflict { .. }));
         world.state().delete(Some("uid-2".into()));
         let recreated = store.write_annotations(&same, &set("3")).await;
-        assert!(matches!(recreated, Err(StoreError::Conflict { .. })));
+        assert_matches!(recreated, Err(StoreError::Conflict { .. }));
         world.state().delete(None);
-        assert!(matches!(
-            store.get(&world.key()).await,
-            Err(StoreError::NotFound { .. })
-        ));
+        assert_matches!(store.get(&world.key()).await, Err(StoreError::NotFound { .. }));
     });
 }
 

@@ -1,5 +1,6 @@
 //! The commands against an in-memory API server and the archiver's real rules for requests, in simulated time.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -271,7 +272,7 @@ async fn a_different_restore_needs_replace() {
 async fn racing_restores_do_not_supersede_each_other() {
     let cluster = Cluster::start();
     let codes = tokio::join!(cluster.run(RESTORE), cluster.run("restore orders --confirm orders"));
-    assert!(matches!(codes, (0, 1) | (1, 0)), "{codes:?}");
+    assert_matches!(codes, (0, 1) | (1, 0));
     assert_eq!(cluster.started(OperationKind::Restore).len(), 1);
 }
 

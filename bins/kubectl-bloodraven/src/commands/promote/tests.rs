@@ -1,5 +1,7 @@
 //! Tests of request validation, run tracking and exit codes.
 
+use std::assert_matches;
+
 use bloodraven_types::enums::{Outcome, Warning};
 use bloodraven_types::{Group, RunId};
 use serde_json::json;
@@ -79,10 +81,10 @@ fn a_busy_group_is_not_asked() {
         Fixture::running("Failed").with_automation_hold(),
     ];
     for fixture in busy {
-        assert!(matches!(decide(&fixture, "pdx"), Decision::Busy(_)), "{fixture:?}");
+        assert_matches!(decide(&fixture, "pdx"), Decision::Busy(_), "{fixture:?}");
     }
     let free = Fixture::running("Promoting").marker("SourceLeftFenced", "StatusStalled");
-    assert!(matches!(decide(&free, "pdx"), Decision::Submit { .. }));
+    assert_matches!(decide(&free, "pdx"), Decision::Submit { .. });
     let deferred = decide(&Fixture::admitting("Deferred"), "pdx");
     let before = PreviousRun {
         run_id: Some(run_id()),
@@ -102,10 +104,10 @@ fn a_busy_group_is_not_asked() {
 fn an_active_target_is_nothing_to_ask_for() {
     assert_eq!(decide(&Fixture::idle(), "iad"), Decision::AlreadyActive);
     let moved = json!({ "time": "2026-04-20T14:39:59Z", "target": "pdx" });
-    assert!(matches!(
+    assert_matches!(
         decide(&Fixture::idle().status("lastFailover", moved), "iad"),
         Decision::Submit { .. }
-    ));
+    );
 }
 
 /// The wait detail appears only once in a progress line, however the message is worded.
@@ -155,7 +157,7 @@ fn a_run_is_followed_to_its_end() {
 fn an_older_run_is_not_followed() {
     let mut tracker = tracker(&Fixture::idle().group(), Some(run_id()), false);
     let older = Fixture::succeeded().request("pdx").group();
-    assert!(matches!(tracker.process_update(&older), Step::Progress(_)));
+    assert_matches!(tracker.process_update(&older), Step::Progress(_));
     assert_eq!(tracker.process_update(&Fixture::succeeded().group()), Step::Withdrawn);
 }
 
@@ -166,13 +168,10 @@ fn what_cannot_be_followed_is_said() {
     assert_eq!(tracker(&idle, None, false).process_update(&idle), Step::Withdrawn);
     let mut recreated = idle.clone();
     recreated.uid = "another".into();
-    assert!(matches!(
-        tracker(&idle, None, false).process_update(&recreated),
-        Step::Lost(_)
-    ));
+    assert_matches!(tracker(&idle, None, false).process_update(&recreated), Step::Lost(_));
     let mut tracker = tracker(&idle, None, false);
     tracker.process_update(&Fixture::running("Fencing").group());
-    assert!(matches!(tracker.process_update(&idle), Step::Lost(_)));
+    assert_matches!(tracker.process_update(&idle), Step::Lost(_));
 }
 
 /// A deferred run shows its retry time. If it adopts the new target, it is tracked as the requested run.
@@ -193,10 +192,7 @@ fn a_deferred_run_is_followed() {
         line.contains("CooldownActive, next attempt at 2026-04-20T14:41:30Z"),
         "{line}"
     );
-    assert!(matches!(
-        tracker.process_update(&group),
-        Step::Deferred { line: None, .. }
-    ));
+    assert_matches!(tracker.process_update(&group), Step::Deferred { line: None, .. });
 }
 
 /// A terminal marker that names the run ends `--wait`, regardless of the phase. spec: PF-CLI-02

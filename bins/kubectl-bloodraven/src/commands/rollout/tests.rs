@@ -3,6 +3,7 @@
 mod cache_upgrade;
 mod keys;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_failover::cache_topology::vacate_request;
@@ -170,7 +171,7 @@ impl Cluster {
 
     #[track_caller]
     fn assert_waits(&self) {
-        assert!(matches!(self.step(), Step::Wait(_)), "{:?}", self.step());
+        assert_matches!(self.step(), Step::Wait(_), "{:?}", self.step());
     }
 
     #[track_caller]
@@ -330,7 +331,7 @@ fn a_required_acknowledger_is_not_restarted() {
     cluster.group.spec.semi_sync.wait_count = 1;
     cluster.assert_restarts("mysql-ord");
     cluster.group.spec.semi_sync.wait_count = 2;
-    assert!(matches!(cluster.step(), Step::Refuse(_)));
+    assert_matches!(cluster.step(), Step::Refuse(_));
 }
 
 /// A default group of two sites restarts its only replica, fails over to it, and restarts the former primary.
@@ -341,7 +342,7 @@ fn two_sites_roll_without_a_floor() {
     cluster.members.retain(|member| member.site.as_str() != "ord");
     cluster.assert_restarts("mysql-pdx");
     cluster.member("mysql-pdx").is_outdated = false;
-    assert!(matches!(cluster.step(), Step::FailOver { .. }), "{:?}", cluster.step());
+    assert_matches!(cluster.step(), Step::FailOver { .. }, "{:?}", cluster.step());
     cluster.settle("pdx");
     cluster.assert_restarts("mysql-iad");
 }
@@ -369,7 +370,7 @@ fn the_failover_waits_for_holds_and_the_cooldown() {
 
     let annotations = &mut cluster.group.annotations;
     annotations.insert(PAUSED_SITES.to_owned(), "pdx".to_owned());
-    assert!(matches!(cluster.step(), Step::Refuse(_)));
+    assert_matches!(cluster.step(), Step::Refuse(_));
 }
 
 /// A pod has rejected its settings only if a container ended with the message that the chart's script writes.
@@ -393,10 +394,7 @@ fn rejected_settings_stop_the_rollout_until_they_change() {
     let mut cluster = Cluster::outdated(|pod| ["mysql-iad", "mysql-pdx"].contains(&pod));
     cluster.member("mysql-ord").has_rejected_settings = true;
     let step = cluster.step();
-    assert!(
-        matches!(&step, Step::Refuse(reason) if reason.contains("logs mysql-ord")),
-        "{step:?}"
-    );
+    assert_matches!(&step, Step::Refuse(reason) if reason.contains("logs mysql-ord"));
     cluster.member("mysql-ord").is_outdated = true;
     cluster.member("mysql-pdx").is_outdated = false;
     cluster.assert_restarts("mysql-ord");

@@ -279,6 +279,8 @@ fn set_validity(parameters: &mut CertificateParams, now: Timestamp, end: Timesta
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const NAME: &str = "iad.orders.shop.sidecar.bloodraven";
@@ -405,7 +407,7 @@ mod tests {
         for authority in [Some(&ours), None] {
             let issue = issue_certificates(&order(authority, theirs.clone(), now())).unwrap();
             assert_eq!(issue.authority, None);
-            assert!(matches!(issue.certificates.as_slice(), [Outcome::Left(_)]), "{issue:?}");
+            assert_matches!(issue.certificates.as_slice(), [Outcome::Left(_)], "{issue:?}");
         }
         let mut two = order(None, theirs, now());
         two.wanted.push(Wanted {

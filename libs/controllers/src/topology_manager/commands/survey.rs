@@ -325,6 +325,7 @@ async fn check_repeated_lease_loss<X: Sidecars>(sidecars: &X, group: &Group, sit
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::future::{pending, ready};
 
     use futures::FutureExt as _;
@@ -336,7 +337,7 @@ mod tests {
     fn an_unresponsive_server_is_not_waited_for_twice() {
         let silent = ProbeOutcome::Unresponsive("no answer".to_owned());
         let (_, consent) = probe_and_consent(ready(silent), pending()).now_or_never().unwrap();
-        assert!(matches!(consent, Consent::Missing { .. }), "{consent:?}");
+        assert_matches!(consent, Consent::Missing { .. });
         assert!(
             probe_and_consent(pending(), ready(Consent::NotNeeded))
                 .now_or_never()

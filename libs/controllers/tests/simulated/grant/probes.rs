@@ -1,5 +1,6 @@
 //! The probes that precede the grant: cancellation, ordering, slow servers and changes of the spec.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_controllers::CancelFlag;
@@ -26,7 +27,7 @@ fn the_probes_end_with_the_request_or_the_manager() {
     let world = world_admitting();
     make_unresponsive(&world, PEER);
     let (outcome, took) = timed(&world, || execute_command(&world, first_hand_command(&world)));
-    assert!(matches!(outcome, Err(Refused::Cancelled)), "{outcome:?}");
+    assert_matches!(outcome, Err(Refused::Cancelled));
     assert_took(took, 119.0..=130.0, "the request's time");
 
     let world = world_admitting();
@@ -38,7 +39,7 @@ fn the_probes_end_with_the_request_or_the_manager() {
         cancel.set_for_shutdown();
     };
     let (outcome, ()) = world.run(async { futures::join!(probes, ends) }).unwrap();
-    assert!(matches!(outcome, Err(Refused::Cancelled)), "{outcome:?}");
+    assert_matches!(outcome, Err(Refused::Cancelled));
     assert_eq!(reasons(&world), [PeerUnreadable, ManagerRetiring]);
 }
 
@@ -55,7 +56,7 @@ fn a_superseded_probe_reports_nothing() {
         cancel.set();
     };
     let (outcome, ()) = world.run(async { futures::join!(probes, supersede) }).unwrap();
-    assert!(matches!(outcome, Err(Refused::Cancelled)), "{outcome:?}");
+    assert_matches!(outcome, Err(Refused::Cancelled));
     assert!(reported_waits(&world).is_empty());
 }
 

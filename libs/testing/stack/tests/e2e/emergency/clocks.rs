@@ -1,5 +1,6 @@
 //! The wall clock of one host is stepped forward and back by an hour.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -133,7 +134,7 @@ async fn assert_full_lease_wait(mut fixture: Fixture, step: Duration) -> TestRes
     let run = fixture.wait_for_promotion().await?;
     println!("promoted {:?} after the revocation was recorded", revoked.elapsed());
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
-    assert!(matches!(proof, Some(StopProof::LeaseEnded { .. })), "{run:#?}");
+    assert_matches!(proof, Some(StopProof::LeaseEnded { .. }), "{run:#?}");
     let (stack, report) = fixture.verify_ledger(SECOND, &[]).await?;
     print_summary("cut, and the waiting host's clock stepped", &run, &report);
     assert_one_writer(&report);

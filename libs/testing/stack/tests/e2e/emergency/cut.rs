@@ -1,5 +1,6 @@
 //! The primary's host is partitioned from everything except its clients.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_stack::lab::Direction;
@@ -26,7 +27,7 @@ async fn a_partitioned_primary_fences_itself() -> TestResult {
     assert_eq!(run.cause, EmergencyCause::PrimaryUnreachable, "{run:#?}");
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
-    assert!(matches!(proof, Some(StopProof::LeaseEnded { .. })), "{run:#?}");
+    assert_matches!(proof, Some(StopProof::LeaseEnded { .. }), "{run:#?}");
     assert!(!is_writable(&fixture.stack, FIRST).await?, "it has fenced itself");
     fixture.stack.site_links()?.heal();
     let others = sites_with_same_history(&fixture.stack, SECOND, &[DR_SITE]).await?;

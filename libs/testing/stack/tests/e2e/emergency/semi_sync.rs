@@ -1,6 +1,7 @@
 //! Emergency and planned failovers with `spec.durability: SemiSync` and otherwise default settings: no acknowledged
 //! write is lost, and an emergency failover does not wait for the lease.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
@@ -62,7 +63,7 @@ async fn a_partitioned_primary_is_replaced_early_without_data_loss() -> TestResu
     fixture.stack.site_links()?.cut(&SiteLink::ALL);
     let run = fixture.wait_for_promotion().await?;
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
-    assert!(matches!(proof, Some(StopProof::AckersStopped { .. })), "{run:#?}");
+    assert_matches!(proof, Some(StopProof::AckersStopped { .. }), "{run:#?}");
     fixture.stack.site_links()?.heal();
     assert_no_acknowledged_tail(&fixture.stack).await?;
     assert!(!is_writable(&fixture.stack, FIRST).await?, "it has fenced itself");
@@ -101,7 +102,7 @@ async fn a_lowered_timeout_is_restored_without_the_controllers() -> TestResult {
     links.cut(&SiteLink::ALL);
     let run = fixture.wait_for_promotion().await?;
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
-    assert!(matches!(proof, Some(StopProof::AckersStopped { .. })), "{run:#?}");
+    assert_matches!(proof, Some(StopProof::AckersStopped { .. }), "{run:#?}");
     fixture.stack.site_links()?.heal();
     let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     assert_nothing_lost(&report);

@@ -2,6 +2,8 @@
 
 mod haproxy;
 
+use std::assert_matches;
+
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, WaitReason};
@@ -126,10 +128,8 @@ async fn end_blockers_gives_up_a_pinned_session(stack: &Stack) -> TestResult {
     let run = wait_for_run(stack, &asked, RUN_TIMEOUT).await?;
     assert_succeeded(&run);
     let ended = run.fence.ok_or("no fence")?.ended_sessions;
-    assert!(
-        matches!(&ended[..], [only] if only.what.contains("a temporary table")),
-        "{ended:?}"
-    );
+    assert_matches!(&ended[..], [only] if only.what.contains("a temporary table"),
+        "{ended:?}");
     assert!(pinned.ping().await.is_err());
     Ok(late.ping().await?)
 }

@@ -1,5 +1,6 @@
 //! Neither idle connections nor another site's requests can keep the sidecars from allowing an emergency failover.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -34,10 +35,7 @@ async fn promises_and_connections_are_limited() -> TestResult {
     .await?;
     for (from, seconds, cause) in [("ord", 12, "only the holder"), ("iad", 86_400, "lasts at most")] {
         let answer = request_promise(&stack, from, seconds).await?;
-        assert!(
-            matches!(&answer, Err(SidecarError::Refused { detail, .. }) if detail.contains(cause)),
-            "{answer:?}"
-        );
+        assert_matches!(&answer, Err(SidecarError::Refused { detail, .. }) if detail.contains(cause));
     }
     let record = || std::fs::read_to_string(stack.dir().join("sidecar-pdx/promises.json"));
     assert!(record()?.contains("12"), "{:?}", record());
