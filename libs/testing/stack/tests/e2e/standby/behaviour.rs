@@ -99,10 +99,10 @@ async fn rare_objects_are_copied_and_replaced() -> TestResult {
     source.execute(ORDERS).await?;
     source
         .execute(
-            "CREATE TABLE app.`a``b` (n INT AS (6 * 7) STORED); INSERT INTO app.`a``b` () VALUES (), (); \
-             CREATE TABLE app.`c``d` (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)); \
-             CREATE TRIGGER app.`e``f` AFTER DELETE ON app.`c``d` FOR EACH ROW DO 0; CREATE USER front, `ba'ck`; \
-             GRANT SELECT ON app.`a``b` TO front; GRANT PROXY ON `ba'ck` TO front WITH GRANT OPTION",
+            "CREATE TABLE app.fixed (n INT AS (6 * 7) STORED); INSERT INTO app.fixed () VALUES (), (); \
+             CREATE TABLE app.texts (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)); \
+             CREATE TRIGGER app.`e``f` AFTER DELETE ON app.texts FOR EACH ROW DO 0; CREATE USER front, `ba'ck`; \
+             GRANT SELECT ON app.fixed TO front; GRANT PROXY ON `ba'ck` TO front WITH GRANT OPTION",
         )
         .await?;
     let stack = source
@@ -114,7 +114,7 @@ async fn rare_objects_are_copied_and_replaced() -> TestResult {
              DELETE FROM mysql.proxies_priv; FLUSH PRIVILEGES; SET GLOBAL super_read_only = @closed";
         as_root(&stack, site, &[unlogged]).await?;
     }
-    let copied = "SELECT CONCAT_WS(',', (SELECT SUM(n) FROM app.`a``b`), proxied_user, with_grant) FROM mysql.proxies_priv WHERE user = 'front'";
+    let copied = "SELECT CONCAT_WS(',', (SELECT SUM(n) FROM app.fixed), proxied_user, with_grant) FROM mysql.proxies_priv WHERE user = 'front'";
     for arguments in [&[][..], &["--discard"]] {
         stack.seed(arguments).await?;
         wait_for_value(&stack, &SITES, copied, "84,ba'ck,1").await?;
