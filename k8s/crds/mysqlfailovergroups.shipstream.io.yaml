@@ -1,4 +1,4 @@
-# Generated from libs/crd by `cargo xtask crd`; do not edit.
+# Generated from libs/formats/crd by `cargo xtask crd`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

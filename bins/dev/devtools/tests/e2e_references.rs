@@ -10,10 +10,10 @@ use syn::{Expr, ExprLit, Field, Item, Lit, Type};
 const REGENERATE: &str = "BLESS=1 cargo xtask test --level lab reference_is_current";
 /// The files that define configuration sections.
 const CONFIGURATION_SOURCES: [&str; 8] = [
-    "libs/service/src/config/policy.rs",
-    "libs/service/src/config/common.rs",
-    "libs/service/src/config/mysql.rs",
-    "libs/runtime/src/config.rs",
+    "libs/process/service/src/config/policy.rs",
+    "libs/process/service/src/config/common.rs",
+    "libs/process/service/src/config/mysql.rs",
+    "libs/process/runtime/src/config.rs",
     "bins/dragonfly-promoter/src/config.rs",
     "bins/sidecar/src/config.rs",
     "bins/proxy/src/config.rs",

@@ -1,7 +1,7 @@
 //! A deterministic simulation behind the ports: database servers, an API server, a bus, labels, DNS and a clock.
 //!
 //! ```text
-//! the control loops of libs/controllers ─► ports ─► World { servers, object, bus, labels } ─► Journal, violations
+//! the control loops of libs/control/controllers ─► ports ─► World { servers, object, bus, labels } ─► Journal, violations
 //!                                                      ▲
 //!                              seed ─► latency, loss, duplicates, crashes; time advances only when all tasks wait
 //! ```

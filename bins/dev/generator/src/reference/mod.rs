@@ -1,7 +1,7 @@
 //! `cargo xtask reference`: generates the reference for status values, Events, metrics and logs from the sources.
 //!
 //! ```text
-//! enums of libs/types (each variant's doc comment is its meaning)    ┐
+//! enums of libs/core/types (each variant's doc comment is its meaning)    ┐
 //! sources of the deployed crates: metrics, annotations, log lines    ┴─► k8s/reference.md
 //! ```
 //!

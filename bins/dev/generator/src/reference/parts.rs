@@ -1,4 +1,4 @@
-//! Checks each controller's entry in the `PARTS` table of `libs/messages` against its sources. NATS permissions are
+//! Checks each controller's entry in the `PARTS` table of `libs/formats/messages` against its sources. NATS permissions are
 //! derived from that table, so a fact missing from it would be dropped silently.
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ const COMMANDS: &str = "COMMANDS";
 pub(crate) fn check(workspace: &Workspace) -> anyhow::Result<()> {
     let sources = read_deployed(workspace)?;
     for part in &PARTS {
-        let logic = format!("libs/controllers/src/{}", part.program.replace('-', "_"));
+        let logic = format!("libs/control/controllers/src/{}", part.program.replace('-', "_"));
         let binary = format!("bins/{}", part.program);
         let own = sources
             .iter()
@@ -38,7 +38,7 @@ fn compare(part: &Part, sources: &[&Source]) -> anyhow::Result<()> {
     let table = (set(part.facts), set(part.commands));
     if (&facts, &commands) != (&table.0, &table.1) {
         bail!(
-            "{} reports {facts:?} and executes {commands:?}; update its entry in libs/messages/src/v1/parts.rs, which has {:?} and {:?}",
+            "{} reports {facts:?} and executes {commands:?}; update its entry in libs/formats/messages/src/v1/parts.rs, which has {:?} and {:?}",
             part.program,
             table.0,
             table.1

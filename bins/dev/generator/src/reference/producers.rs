@@ -14,7 +14,7 @@ use bloodraven_types::enums::{EmergencyWaitReason, Outcome, Reason, WaitReason, 
 use super::source::Source;
 
 /// Crates that define, transport or explain every value without producing any.
-const NON_PRODUCERS: [&str; 3] = ["libs/types", "libs/messages", "bins/kubectl-bloodraven"];
+const NON_PRODUCERS: [&str; 3] = ["libs/core/types", "libs/formats/messages", "bins/kubectl-bloodraven"];
 
 /// Values that are no longer or not yet produced, each with the reason that it stays documented.
 const UNPRODUCED_VALUES: &[(&str, &str)] = &[
@@ -29,8 +29,8 @@ const UNPRODUCED_VALUES: &[(&str, &str)] = &[
 ];
 
 /// The test that produces every pair of outcome and reason from its cause. `FACT_BUILDERS` has the facts that it uses.
-const PAIRS: &str = "libs/failover/tests/machine/pairs.rs";
-const FACT_BUILDERS: &str = "libs/failover/tests/machine/kit/facts.rs";
+const PAIRS: &str = "libs/core/failover/tests/machine/pairs.rs";
+const FACT_BUILDERS: &str = "libs/core/failover/tests/machine/kit/facts.rs";
 
 /// Fails on a pair of outcome and reason that depends on a fact which no controller reports. No user could see that
 /// pair.

@@ -48,11 +48,17 @@ pub(super) struct Call<'a> {
     pub(super) variants: &'a [String],
 }
 
-/// Reads the deployed crates, one after another. Tools and test support are one level deeper, in `bins/dev` and
-/// `libs/testing`.
+/// Reads the deployed crates, one after another. Tools are one level deeper, in `bins/dev`.
 pub(super) fn read_deployed(workspace: &Workspace) -> anyhow::Result<Vec<Source>> {
     let mut roots = Vec::new();
-    for kind in ["bins", "libs"] {
+    for kind in [
+        "bins",
+        "libs/adapters",
+        "libs/control",
+        "libs/core",
+        "libs/formats",
+        "libs/process",
+    ] {
         for entry in std::fs::read_dir(workspace.path(kind)).with_context(|| format!("reading {kind}"))? {
             let dir = Path::new(kind).join(entry.with_context(|| format!("reading {kind}"))?.file_name());
             roots.extend(["src/lib.rs", "src/main.rs"].map(|root| dir.join(root)));

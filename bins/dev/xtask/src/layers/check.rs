@@ -2,7 +2,7 @@
 
 use cargo_metadata::Package;
 
-use super::table::{CLIENTS, CRATES, EXTRA_DEPENDENCIES, IMPURE, INDEPENDENT, Layer, PURE};
+use super::table::{BINARIES, CLIENTS, DEVELOPMENT, IMPURE, LAYERS, Layer, OWN_RULES, PURE};
 use crate::metadata::{Dependency, Graph};
 
 /// Returns one message for each dependency that the table forbids.
@@ -11,7 +11,7 @@ pub(crate) fn forbidden_dependencies(graph: &Graph<'_>) -> Vec<String> {
     for member in graph.members() {
         let Some(layer) = layer_of(member) else {
             problems.push(format!(
-                "{} is in no layer; add it to the table in xtask's layers",
+                "{} is in no layer; move it into one of the directories that libs/README.md lists",
                 member.name
             ));
             continue;
@@ -23,7 +23,7 @@ pub(crate) fn forbidden_dependencies(graph: &Graph<'_>) -> Vec<String> {
                 problems.extend(check_client(member, layer, package));
             }
         }
-        if PURE.contains(&layer)
+        if includes(PURE, member, layer)
             && let Some(path) = graph.path_to(member, |name| IMPURE.contains(&name))
         {
             problems.push(format!(
@@ -74,55 +74,52 @@ fn is_inherited(line: &str) -> bool {
     plain.ends_with(".workspace=true") || plain.contains("={workspace=true,") || plain.contains("={workspace=true}")
 }
 
-fn layer_of(package: &Package) -> Option<Layer> {
-    let named = CRATES
-        .iter()
-        .find(|(name, _)| package.name == *name)
-        .map(|(_, layer)| *layer);
-    named.or(is_in(package, "bins").then_some(Layer::Binary))
+/// The layer of the directory that contains the crate.
+fn layer_of(package: &Package) -> Option<&'static Layer> {
+    let contains = |layer: &&Layer| layer.directories.iter().any(|directory| is_in(package, directory));
+    LAYERS.iter().find(contains)
 }
 
-/// Whether the crate's directory is directly inside a directory with this name.
+/// Whether the crate's directory is directly inside this one.
 fn is_in(package: &Package, directory: &str) -> bool {
-    package.manifest_path.iter().rev().nth(2) == Some(directory)
+    let parent = package.manifest_path.ancestors().nth(2);
+    parent.is_some_and(|parent| parent.ends_with(directory))
 }
 
-fn check_internal(member: &Package, layer: Layer, dependency: &Package, shipped: bool) -> Option<String> {
+fn short_name(package: &Package) -> &str {
+    package.name.trim_start_matches("bloodraven-")
+}
+
+/// Whether a list of layers and crates includes the crate.
+fn includes(list: &[&str], package: &Package, layer: &Layer) -> bool {
+    list.contains(&layer.name) || list.contains(&short_name(package))
+}
+
+fn check_internal(member: &Package, layer: &Layer, dependency: &Package, shipped: bool) -> Option<String> {
     let edge = format!("{} ─► {}", member.name, dependency.name);
     let Some(other) = layer_of(dependency) else {
         return Some(format!("{edge}: {} is in no layer", dependency.name));
     };
-    if other == Layer::Binary {
+    if other.name == BINARIES {
         return Some(format!("{edge}: nothing may depend on a binary"));
     }
-    if is_in(dependency, "chaos") && !is_in(member, "dev") {
+    if is_in(dependency, "chaos") && !is_in(member, "bins/dev") {
         return Some(format!(
             "{edge}: only bins/dev may depend on chaos; move shared code to libs/testing"
         ));
     }
+    let own = OWN_RULES.iter().find(|(name, _)| *name == short_name(member));
+    let (subject, may_use) = own.copied().unwrap_or((layer.name, layer.may_use));
     // Other dev-dependencies are unrestricted: tests are not shipped, and nothing can depend on them.
-    if !shipped || EXTRA_DEPENDENCIES.contains(&(member.name.as_str(), dependency.name.as_str())) {
-        return None;
-    }
-    if INDEPENDENT.contains(&member.name.as_str()) {
-        return Some(format!(
-            "{edge}: {} must stay independent of other workspace crates",
-            member.name
-        ));
-    }
-    (!layer.may_use(other)).then(|| {
-        format!(
-            "{edge}: layer {} may use {}, but not {}",
-            layer.name(),
-            layer.allowed(),
-            other.name()
-        )
+    (shipped && !includes(may_use, dependency, other)).then(|| match may_use {
+        [] => format!("{edge}: {subject} may use no workspace crates"),
+        _ => format!("{edge}: {subject} may use only {}", may_use.join(", ")),
     })
 }
 
-fn check_client(member: &Package, layer: Layer, dependency: &Package) -> Option<String> {
+fn check_client(member: &Package, layer: &Layer, dependency: &Package) -> Option<String> {
     let (client, owners) = CLIENTS.iter().find(|(client, _)| dependency.name == *client)?;
-    let allowed = layer == Layer::Development || owners.contains(&member.name.as_str());
+    let allowed = layer.name == DEVELOPMENT || owners.contains(&member.name.as_str());
     (!allowed).then(|| {
         format!(
             "{} ─► {client}: only {} may depend on this client",
@@ -141,11 +138,11 @@ mod tests {
     /// Builds a sample workspace, with dependencies given as `(from, to, kind)`.
     fn workspace(edges: &[(&str, &str, Option<&str>)]) -> Metadata {
         let members = [
-            ("bloodraven-types", "libs/types"),
-            ("bloodraven-failover", "libs/failover"),
-            ("bloodraven-mysql", "libs/mysql"),
-            ("bloodraven-bus", "libs/bus"),
-            ("bloodraven-messages", "libs/messages"),
+            ("bloodraven-types", "libs/core/types"),
+            ("bloodraven-failover", "libs/core/failover"),
+            ("bloodraven-mysql", "libs/adapters/mysql"),
+            ("bloodraven-bus", "libs/adapters/bus"),
+            ("bloodraven-messages", "libs/formats/messages"),
             ("bloodraven-lab", "libs/testing/lab"),
             ("bloodraven-stack", "libs/testing/stack"),
             ("bloodraven-chaos", "chaos/runner"),
@@ -221,8 +218,8 @@ mod tests {
                 None,
                 "may use no workspace crates",
             ),
-            ("bloodraven-mysql", "bloodraven-bus", None, "layer adapter may use"),
-            ("bloodraven-mysql", "bloodraven-messages", None, "layer adapter may use"),
+            ("bloodraven-mysql", "bloodraven-bus", None, "adapters may use only"),
+            ("bloodraven-mysql", "bloodraven-failover", None, "adapters may use only"),
             (
                 "bloodraven-failover",
                 "bloodraven-fencer",
@@ -235,8 +232,13 @@ mod tests {
                 Some("dev"),
                 "nothing may depend on a binary",
             ),
-            ("bloodraven-fencer", "bloodraven-lab", None, "layer binary may use"),
-            ("bloodraven-lab", "bloodraven-types", None, "must stay independent"),
+            ("bloodraven-fencer", "bloodraven-lab", None, "binaries may use only"),
+            (
+                "bloodraven-lab",
+                "bloodraven-types",
+                None,
+                "lab may use only server-binaries",
+            ),
             ("bloodraven-stack", "bloodraven-chaos", None, "only bins/dev"),
             ("bloodraven-stack", "bloodraven-chaos", Some("dev"), "only bins/dev"),
             (

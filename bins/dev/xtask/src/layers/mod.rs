@@ -10,10 +10,13 @@ use bloodraven_tasks::Workspace;
 
 use crate::metadata::{self, Graph};
 
-/// Whether the layer table lists the crate as a development tool.
+/// Whether the crate of this name is a development tool.
 #[cfg(test)]
 pub(crate) fn is_development_crate(name: &str) -> bool {
-    table::CRATES.contains(&(name, table::Layer::Development))
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+    let layer = table::LAYERS.iter().find(|layer| layer.name == table::DEVELOPMENT);
+    let name = name.trim_start_matches("bloodraven-");
+    (layer.unwrap().directories.iter()).any(|directory| root.join(directory).join(name).is_dir())
 }
 
 /// Checks every dependency and manifest in the workspace.

@@ -22,85 +22,85 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["planned", "dry_run", "outcomes", "api_faults", "kill"],
         &[
-            "libs/failover/src/planned",
-            "libs/failover/src/checks",
-            "libs/controllers/src/admission",
-            "libs/controllers/src/common",
-            "libs/controllers/src/fencer",
-            "libs/controllers/src/lag_watcher",
-            "libs/controllers/src/promoter",
-            "libs/controllers/src/status_writer",
-            "libs/controllers/src/topology_manager/commands",
-            "libs/bus/src",
-            "libs/kubernetes/src",
+            "libs/core/failover/src/planned",
+            "libs/core/failover/src/checks",
+            "libs/control/controllers/src/admission",
+            "libs/control/controllers/src/common",
+            "libs/control/controllers/src/fencer",
+            "libs/control/controllers/src/lag_watcher",
+            "libs/control/controllers/src/promoter",
+            "libs/control/controllers/src/status_writer",
+            "libs/control/controllers/src/topology_manager/commands",
+            "libs/adapters/bus/src",
+            "libs/adapters/kubernetes/src",
         ],
     ),
     (
         &["emergency", "fleet"],
         &[
-            "libs/failover/src/durability",
-            "libs/failover/src/emergency",
-            "libs/controllers/src/lag_watcher",
-            "libs/controllers/src/promoter",
-            "libs/controllers/src/topology_manager/commands",
+            "libs/core/failover/src/durability",
+            "libs/core/failover/src/emergency",
+            "libs/control/controllers/src/lag_watcher",
+            "libs/control/controllers/src/promoter",
+            "libs/control/controllers/src/topology_manager/commands",
         ],
     ),
     (
         &["lease", "one_writer"],
         &[
-            "libs/failover/src/lease",
-            "libs/controllers/src/fencer",
-            "libs/controllers/src/sidecar",
-            "libs/sidecar-api/src",
+            "libs/core/failover/src/lease",
+            "libs/control/controllers/src/fencer",
+            "libs/control/controllers/src/sidecar",
+            "libs/adapters/sidecar-api/src",
             "bins/sidecar",
         ],
     ),
     (
         &["topology", "fleet"],
         &[
-            "libs/failover/src/fitness",
-            "libs/failover/src/health",
-            "libs/failover/src/status",
-            "libs/controllers/src/topology_manager/observe",
+            "libs/core/failover/src/fitness",
+            "libs/core/failover/src/health",
+            "libs/core/failover/src/status",
+            "libs/control/controllers/src/topology_manager/observe",
         ],
     ),
     (
         &["rejoin", "one_history"],
         &[
-            "libs/failover/src/lineage",
-            "libs/failover/src/repair",
-            "libs/controllers/src/topology_manager/repair",
+            "libs/core/failover/src/lineage",
+            "libs/core/failover/src/repair",
+            "libs/control/controllers/src/topology_manager/repair",
             "bins/sidecar",
         ],
     ),
     (
         &["replicas", "in_sync_set", "fleet/acknowledgers"],
         &[
-            "libs/failover/src/binary_logs",
-            "libs/failover/src/replica",
-            "libs/controllers/src/replica",
+            "libs/core/failover/src/binary_logs",
+            "libs/core/failover/src/replica",
+            "libs/control/controllers/src/replica",
         ],
     ),
-    (&["deployment"], &["libs/failover/src/ownership"]),
+    (&["deployment"], &["libs/core/failover/src/ownership"]),
     (
         &["outcomes/published"],
-        &["libs/controllers/src/publisher", "libs/dns/src"],
+        &["libs/control/controllers/src/publisher", "libs/adapters/dns/src"],
     ),
     (
         &["cache"],
         &[
-            "libs/failover/src/cache_topology",
-            "libs/controllers/src/dragonfly_promoter",
-            "libs/cache/src",
+            "libs/core/failover/src/cache_topology",
+            "libs/control/controllers/src/dragonfly_promoter",
+            "libs/adapters/cache/src",
         ],
     ),
     (
         &["backup"],
         &[
-            "libs/failover/src/restore",
-            "libs/controllers/src/restore",
-            "libs/archive/src",
-            "libs/bucket/src",
+            "libs/core/failover/src/restore",
+            "libs/control/controllers/src/restore",
+            "libs/core/archive/src",
+            "libs/adapters/bucket/src",
             "bins/backup",
             "bins/kubectl-bloodraven/src/commands/backup",
         ],
@@ -108,8 +108,8 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["standby"],
         &[
-            "libs/failover/src/standby",
-            "libs/controllers/src/topology_manager/repair/standby",
+            "libs/core/failover/src/standby",
+            "libs/control/controllers/src/topology_manager/repair/standby",
             "bins/kubectl-bloodraven/src/commands/check_source",
             "bins/kubectl-bloodraven/src/commands/cutover",
             "bins/kubectl-bloodraven/src/commands/seed",
@@ -121,19 +121,19 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     ),
     (
         &["standby/generated", "backup/tables", "verify"],
-        &["libs/mysql-admin/src"],
+        &["libs/adapters/mysql-admin/src"],
     ),
     (
         &["proxy"],
-        &["libs/mysql-protocol/src", "libs/mysql-proxy/src", "bins/proxy"],
+        &["libs/formats/mysql-protocol/src", "libs/adapters/mysql-proxy/src", "bins/proxy"],
     ),
     (
         &["plugin", "prepare", "sql", "verify"],
-        &["libs/prerequisites/src", "bins/kubectl-bloodraven"],
+        &["libs/core/prerequisites/src", "bins/kubectl-bloodraven"],
     ),
     (
         &["tls", "users", "shared_cluster"],
-        &["libs/runtime/src", "libs/service/src", "k8s/nats", "k8s/rbac"],
+        &["libs/process/runtime/src", "libs/process/service/src", "k8s/nats", "k8s/rbac"],
     ),
 ];
 
@@ -250,12 +250,12 @@ mod tests {
     #[test]
     fn covering_tests_are_selected() {
         let mut tests = stack_tests(&["backup", "cache"], 1);
-        tests.push(LabTest::new("libs/cache/tests/real/main.rs", "valkey::own"));
+        tests.push(LabTest::new("libs/adapters/cache/tests/real/main.rs", "valkey::own"));
         assert_eq!(
-            selected_names(&tests, "libs/cache/src/lib.rs"),
+            selected_names(&tests, "libs/adapters/cache/src/lib.rs"),
             ["cache::t0", "valkey::own"]
         );
-        assert_eq!(selected_names(&tests, "libs/types/src/lib.rs"), [""; 0]);
+        assert_eq!(selected_names(&tests, "libs/core/types/src/lib.rs"), [""; 0]);
     }
 
     /// If the time does not suffice, edited tests run first, the modules share the rest, and the omissions are counted.
@@ -263,7 +263,7 @@ mod tests {
     fn the_budget_is_shared() {
         let tests = stack_tests(&["backup", "cache", "verify"], 25);
         let edited = format!("{STACK}/verify.rs");
-        let files = ["bins/backup/src/main.rs", "libs/cache/src/lib.rs", &edited].map(str::to_owned);
+        let files = ["bins/backup/src/main.rs", "libs/adapters/cache/src/lib.rs", &edited].map(str::to_owned);
         let (selected, omitted) = select(&tests, &files);
         let count = |module| selected.iter().filter(|test| test.name.starts_with(module)).count();
         assert_eq!(["backup", "cache", "verify"].map(count), [10, 10, 25]);

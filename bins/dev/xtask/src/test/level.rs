@@ -151,10 +151,10 @@ mod tests {
     fn server_test_targets_are_listed() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         let mut unknown = Vec::new();
-        for member in ["libs", "libs/testing", "bins", "bins/dev", "chaos"]
-            .map(|dir| root.join(dir))
-            .iter()
-            .flat_map(dirs)
+        for member in dirs(&root.join("libs"))
+            .into_iter()
+            .chain(["bins", "bins/dev", "chaos"].map(|dir| root.join(dir)))
+            .flat_map(|layer| dirs(&layer))
         {
             let tests = member.join("tests");
             for path in std::fs::read_dir(&tests)
@@ -181,11 +181,12 @@ mod tests {
         );
     }
 
-    fn dirs(dir: &PathBuf) -> Vec<PathBuf> {
+    fn dirs(dir: &Path) -> Vec<PathBuf> {
         std::fs::read_dir(dir)
             .unwrap()
             .flatten()
             .map(|entry| entry.path())
+            .filter(|path| path.is_dir())
             .collect()
     }
 

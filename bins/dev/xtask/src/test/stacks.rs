@@ -38,8 +38,8 @@ const CHEAP: [&str; 8] = [
     "bins/dev/devtools/tests/kube",
     "bins/dev/xtask/tests/e2e_package",
     "bins/dev/xtask/tests/e2e_release",
-    "libs/cache/tests/real/dragonfly",
-    "libs/cache/tests/real/transcript",
+    "libs/adapters/cache/tests/real/dragonfly",
+    "libs/adapters/cache/tests/real/transcript",
     "libs/testing/lab/tests/faults",
 ];
 
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn tests_without_servers_always_run() {
         let names = ["dragonfly::takes_over", "dragonfly_real::takes_over"];
-        let tests = names.map(|name| LabTest::new("libs/cache/tests/real/main.rs", name));
+        let tests = names.map(|name| LabTest::new("libs/adapters/cache/tests/real/main.rs", name));
         let selected = select_part(&tests, LongTests::None);
         assert_eq!(selected.iter().map(|test| &test.name).collect::<Vec<_>>(), [names[0]]);
     }

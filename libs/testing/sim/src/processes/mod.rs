@@ -1,4 +1,4 @@
-//! Runs all processes of a deployment in one task, using the production loops of libs/controllers. Any process can be
+//! Runs all processes of a deployment in one task, using the production loops of libs/control/controllers. Any process can be
 //! crashed at any await.
 
 mod admission;

@@ -1,6 +1,6 @@
 //! A stand-in for a Dragonfly server, for tests where the real one is not available. It speaks RESP2, replicates to other
 //! stand-ins, and fails over with the replies and hazards of version 1.40.1.
-//! `libs/cache/tests/real/dragonfly.transcript` checks it against replies recorded from that version.
+//! `libs/adapters/cache/tests/real/dragonfly.transcript` checks it against replies recorded from that version.
 //!
 //! ```text
 //! REPLTAKEOVER to a replica ─► request over its link ─► master locks (-LOADING), catches it up, replies, exits 0
