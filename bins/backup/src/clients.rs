@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bloodraven_bucket::Bucket;
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_kubernetes::{Client, ConnectOptions, GroupEvent, KubernetesStore, StoreOptions, watch_group};
 use bloodraven_mysql::MysqlOptions;
 use bloodraven_ports::{GroupStore as _, StoreError};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bloodraven_archive::{RequestStep, next_request_step, running_operation};
-use bloodraven_failover::restore::record::release_unused_claim;
 use bloodraven_ports::{Clock as _, GroupStore as _, StoreError};
+use bloodraven_reconcile::restore::record::release_unused_claim;
 use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
 use tokio::time::{sleep, timeout};

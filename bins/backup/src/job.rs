@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bloodraven_archive::can_cancel;
-use bloodraven_failover::restore::record::release_unused_claim;
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
+use bloodraven_reconcile::restore::record::release_unused_claim;
 use bloodraven_types::backup::{Operation, OperationKind};
 use bloodraven_types::{Group, GroupStatus};
 use serde_json::{Value, json};

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bloodraven_failover::fitness;
-use bloodraven_failover::standby;
+use bloodraven_group::{fitness, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 use bloodraven_ports::ServerAddress;

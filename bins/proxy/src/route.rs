@@ -1,7 +1,8 @@
 //! Derives the proxy's route from its group, by the rule that also determines the pods' role labels.
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::standby;
+use bloodraven_group::view::primary;
 use bloodraven_kubernetes::GroupEvent;
 use bloodraven_mysql_proxy::{Primary, Proxy, Route};
 use bloodraven_ports::ServerAddress;
@@ -74,6 +75,6 @@ fn server_of(group: &Group, site: &SiteSpec) -> Primary {
     Primary {
         address: ServerAddress::client(group, site),
         uuid: status.and_then(|status| status.server_uuid),
-        is_head: bloodraven_failover::standby::is_standby(group),
+        is_head: standby::is_standby(group),
     }
 }

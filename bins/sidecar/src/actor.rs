@@ -8,11 +8,11 @@ use bloodraven_controllers::common::error_log::ErrorLog;
 use bloodraven_controllers::sidecar::{
     GroupSource, IncomingRequest, Report, SidecarContext, SidecarLoop, follow_settings,
 };
-use bloodraven_failover::lease::ServerState;
-use bloodraven_failover::lease::sidecar::{Notice, PersistedState};
 use bloodraven_kubernetes::{
     ConnectOptions, GroupEvent, KubernetesLeases, KubernetesStore, StoreOptions, watch_group_sparingly,
 };
+use bloodraven_lease::ServerState;
+use bloodraven_lease::sidecar::{Notice, PersistedState};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
 use bloodraven_ports::GroupStore;
 use bloodraven_service::config::Config as _;
@@ -29,14 +29,14 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::SidecarConfig;
-use crate::lifecycle::{HookGroups, PendingStop};
+use crate::lifecycle::{self, HookGroups, PendingStop};
 use crate::promises::PromiseFile;
 use crate::rewind::{Rewinder, TailReport};
 use crate::roles::Roles;
 use crate::saved_tails::SavedTails;
 use crate::shutdown::{FenceMark, ShutdownFence};
 use crate::shutdown_watch::ShutdownWatch;
-use crate::{keyring, lifecycle, purger, report};
+use crate::{keyring, purger, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
 /// stops mysqld first. A probe that finds mysqld gone releases the lease, so another site can take over without waiting

@@ -13,9 +13,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::durability::manages_semi_sync;
 use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
-use bloodraven_failover::status::availability::Readiness;
+use bloodraven_group::durability::manages_semi_sync;
+use bloodraven_health::status::availability::Readiness;
 use bloodraven_service::{Failing, Health};
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::{Group, SiteName};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_controllers::sidecar::StateStore;
-use bloodraven_failover::lease::PromiseRecord;
+use bloodraven_lease::PromiseRecord;
 use bloodraven_types::{LeaseDuration, LeaseEpoch};
 use serde::{Deserialize, Serialize};
 

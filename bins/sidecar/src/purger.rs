@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::binary_logs::{self, Needs, Plan, Usage};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{BinaryLogs, LocalServer, PurgeBlocker, PurgeSuspect};
 use bloodraven_ports::{Clock, LocalError};
+use bloodraven_reconcile::binary_logs::{self, Needs, Plan, Usage};
 use bloodraven_types::binary_logs::BinaryLogReport;
 use bloodraven_types::{Group, SiteName};
 use tokio::sync::watch;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::binary_logs::Usage;
-use bloodraven_failover::lease::sidecar::Notice;
-use bloodraven_failover::lease::{FenceCause, Holder, ServerState};
+use bloodraven_lease::sidecar::Notice;
+use bloodraven_lease::{FenceCause, Holder, ServerState};
+use bloodraven_reconcile::binary_logs::Usage;
 use bloodraven_types::{GroupKey, MonotonicTime, SiteName};
 
 const LEASE_AGE: &str = "bloodraven_sidecar_lease_news_age_seconds";

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bloodraven_failover::repair::rewind::{self, Fork, StartDecision};
-use bloodraven_failover::repair::tail::{Doubt, prove_unacknowledged};
+use bloodraven_group::tail::{Doubt, prove_unacknowledged};
 use bloodraven_mysql::binlog::{Cut, LogFiles, Tail};
 use bloodraven_ports::GroupStore;
+use bloodraven_reconcile::repair::rewind::{self, Fork, StartDecision};
 use bloodraven_types::lease::UnfencedShutdown;
 use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, GroupKey, ServerUuid, SiteName};

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lease::ServerState;
-use bloodraven_failover::status::roles::readable_sites;
-use bloodraven_failover::view::primary;
+use bloodraven_group::view::primary;
+use bloodraven_health::status::roles::readable_sites;
+use bloodraven_lease::ServerState;
 use bloodraven_service::{Failing, Health};
 use bloodraven_types::{ConfigDuration, Group, MonotonicTime, SiteName};
 use tokio::sync::watch;

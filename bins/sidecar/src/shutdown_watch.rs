@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::{emergency, fitness};
+use bloodraven_failover::emergency;
+use bloodraven_group::fitness;
 use bloodraven_mysql::LocalServer;
 use bloodraven_mysql::binlog::LogFiles;
 use bloodraven_ports::{LocalDatabase as _, LocalError};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::status::outage;
-use bloodraven_failover::{Effect, LogLine};
+use bloodraven_group::run::step::{Effect, LogLine};
+use bloodraven_health::status::outage;
 use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyOutcome;
 

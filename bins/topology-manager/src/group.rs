@@ -8,7 +8,7 @@ use bloodraven_controllers::common::probe;
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::group;
 use bloodraven_controllers::topology_manager::steps::Generation;
-use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_health::detection::PrimaryState;
 use bloodraven_ports::Actor;
 use bloodraven_runtime::{DatabaseContext, TopologyContext};
 use bloodraven_service::{SystemClock, Tasks};

@@ -5,10 +5,9 @@ use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
 
 use bloodraven_controllers::topology_manager::report::Report;
-use bloodraven_failover::fitness;
-use bloodraven_types::source::{SourceState, SourceStatus};
-
+use bloodraven_group::fitness;
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::source::{SourceState, SourceStatus};
 use bloodraven_types::{GroupKey, SiteRole, SiteState};
 
 const POLL_LATENCY: &str = "bloodraven_poll_latency_seconds";

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::pace::Pace;
-use bloodraven_failover::status::spread;
+use bloodraven_health::status::spread;
 use bloodraven_kubernetes::read_placement;
 use bloodraven_ports::{Clock as _, GroupStore as _};
 use bloodraven_runtime::Clients;

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::{Cause, Entry, Owner, Promotion};
-use bloodraven_failover::restore::{is_replacing_data, unfinished};
+use bloodraven_group::restore::unfinished;
+use bloodraven_group::view::work::is_replacing_data;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::Received;
 use bloodraven_ports::Clock as _;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bloodraven_archive::Entry;
-use bloodraven_failover::repair::reclone::may_donate;
-use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_group::view::work::is_replacing_data;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, Host};
 use bloodraven_ports::ServerAddress;
+use bloodraven_reconcile::repair::reclone::may_donate;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::TlsMode;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bloodraven_health::status::spread;
 use bloodraven_prerequisites::Exposure;
 use bloodraven_types::Group;
 use bloodraven_types::names::CACHE_APP_PASSWORD_KEY;
@@ -73,7 +74,7 @@ async fn find_open_pods(server: &ApiServer, group: &Group) -> Result<Vec<String>
 }
 
 async fn count_nodes_and_zones(server: &ApiServer, group: &Group) -> Option<(usize, usize)> {
-    bloodraven_failover::status::spread::shortfall(group)?;
+    spread::shortfall(group)?;
     let nodes: Api<PartialObjectMeta<Node>> = Api::all(server.client());
     let nodes = nodes.list(&ListParams::default()).await.ok()?.items;
     let zones: BTreeSet<_> = nodes

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, anyhow};
 use bloodraven_crd::{GROUP_LABEL, HOLD_KIND, HOLD_KIND_LABEL, read_hold};
-use bloodraven_failover::ownership::hold::{HoldWatch, is_revoked};
+use bloodraven_group::ownership::hold::{HoldWatch, is_revoked};
 use bloodraven_types::Group;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::hold::{DeploymentHold, StandingHold};

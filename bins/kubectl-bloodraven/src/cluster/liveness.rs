@@ -8,7 +8,7 @@ mod read;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::status::readiness::TOPOLOGY_MANAGER;
+use bloodraven_health::status::readiness::TOPOLOGY_MANAGER;
 use bloodraven_types::components::CONTROLLERS;
 use bloodraven_types::lease::{HOLDER_ANNOTATION, STATE_ANNOTATION};
 use bloodraven_types::{Group, HolderIdentity, LeaseState, SiteName, Timestamp};

@@ -1,8 +1,8 @@
 //! What several commands and views read from a group.
 
 use anyhow::Context as _;
-use bloodraven_failover::ownership::automation_hold;
-use bloodraven_failover::status::history;
+use bloodraven_group::history;
+use bloodraven_group::ownership::claim;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::{Group, RunId, SiteName, SiteState};
 
@@ -16,7 +16,7 @@ pub(crate) fn find_site<'a>(group: &'a Group, site: &SiteName) -> anyhow::Result
 /// The run that caused the automation hold, from the status or the terminal marker. `None` if there is no hold, or only
 /// the condition records it.
 pub(crate) fn held_run(group: &Group) -> Option<RunId> {
-    automation_hold::active_hold(group)?.run_id
+    claim::active_hold(group)?.run_id
 }
 
 /// Whether the site's state predates the last failover. Sites are probed independently, so for a moment after a

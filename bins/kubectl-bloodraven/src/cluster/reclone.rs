@@ -1,7 +1,7 @@
 //! Builds and validates the request for a reclone.
 
 use anyhow::bail;
-use bloodraven_failover::repair::reclone::{RequestDecision, evaluate_request};
+use bloodraven_reconcile::repair::reclone::{RequestDecision, evaluate_request};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneRequestError;
 use bloodraven_types::{Group, RecloneRequest};

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use bloodraven_failover::standby::series;
 use bloodraven_mysql::{Administrator, ClientTls, Pin, PinError, unsupported_reason};
 use bloodraven_mysql_admin::query;
 use bloodraven_ports::ServerAddress;
 use bloodraven_prerequisites::{Finding, Role};
+use bloodraven_reconcile::standby::series;
 use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::TlsMode;
 use clap::Args;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use bloodraven_failover::emergency::{are_peers_confirmed_stopped, chosen_site};
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
-use bloodraven_failover::ownership::forgotten;
+use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
+use bloodraven_group::ownership::forgotten;
+use bloodraven_group::view::work;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName, plugin};
 use clap::Args;
@@ -77,7 +78,7 @@ pub(crate) async fn claim(server: &ApiServer, options: &Claim) -> anyhow::Result
 pub(crate) async fn release(server: &ApiServer, options: &Release) -> anyhow::Result<u8> {
     let kind = options.kind.to_claim_kind();
     server.update_group(&options.group, async |group| {
-        if bloodraven_failover::restore::is_replacing_data(&group) && !options.force {
+        if work::is_replacing_data(&group) && !options.force {
             let problem = "not released: a restore is replacing the sites' data, so a failover could promote a site with \
                            the wrong data; wait for it, or run `restore --cancel` or `restore --replace`. To repair the \
                            sites manually, stop the archiver and its Job, and pass --force";

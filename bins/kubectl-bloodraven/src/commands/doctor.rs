@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_prerequisites::{
     Finding, LookupError, Objects, PodTolerations, Pods, Survey, check_account_hardening, check_application_accounts,
     check_backups_exist, check_clock_skew, check_exposure, check_server_certificates, check_shutdown_libraries,

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
-use bloodraven_failover::fitness;
+use bloodraven_group::fitness;
 use bloodraven_mysql::binlog::{PrintError, Printer};
 use bloodraven_mysql::keyring::LogFile;
 use bloodraven_ports::contain_panic;

@@ -9,7 +9,7 @@
 
 use anyhow::{Context, bail};
 use bloodraven_crd::{HoldError, HoldRequest, read_hold};
-use bloodraven_failover::ownership::hold::{
+use bloodraven_group::ownership::hold::{
     REVOKED_PREFIX, Unstable, check_stability, describe_revocation, is_revoked, owner_of,
 };
 use bloodraven_types::enums::UnstableReason;

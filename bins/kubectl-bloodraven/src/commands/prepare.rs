@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bloodraven_failover::planned::describe_unknown_site;
-use bloodraven_failover::view::work::active_reclone;
+use bloodraven_group::view::work::active_reclone;
 use bloodraven_prerequisites::{Finding, Need, Step, Survey, find_needs, steps};
 use bloodraven_types::{Group, SiteName, plugin};
 use clap::Args;

@@ -7,8 +7,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use bloodraven_failover::repair::{self, reclone};
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::view::work;
+use bloodraven_group::{durability, fitness};
+use bloodraven_reconcile::repair;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, plugin};
 use clap::Args;
 use serde_json::json;
@@ -100,7 +101,7 @@ fn check(group: &Group, site: &SiteName, is_destroyed: bool) -> anyhow::Result<C
         "it is the only candidate that could take over; wait until another one replicates"
     );
     ensure!(
-        reclone::active_reclone(group).is_none(),
+        work::active_reclone(group).is_none(),
         "a reclone is in progress; retry afterwards"
     );
     ensure!(

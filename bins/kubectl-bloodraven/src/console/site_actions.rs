@@ -2,7 +2,8 @@
 //! consequences.
 
 use anyhow::{Context as _, ensure};
-use bloodraven_failover::fitness;
+use bloodraven_group::fitness;
+use bloodraven_group::view::work;
 use bloodraven_types::annotation::{EMERGENCY_CONFIRM_STOPPED, RECLONE_SITE};
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
@@ -49,7 +50,7 @@ pub(super) fn offers(group: &Group, site: &SiteName) -> Vec<Offer> {
     [
         offer_takeover(group, site).or_else(|| offer_choice(group, site)),
         offer_pause(group, site),
-        offer_reclone(group, site).filter(|_| !bloodraven_failover::restore::is_replacing_data(group)),
+        offer_reclone(group, site).filter(|_| !work::is_replacing_data(group)),
     ]
     .into_iter()
     .flatten()

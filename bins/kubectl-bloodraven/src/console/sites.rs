@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::status::availability::is_caught_up;
-use bloodraven_failover::view::primary;
-use bloodraven_failover::{durability, standby};
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::primary;
+use bloodraven_group::{durability, standby};
+use bloodraven_health::status::availability::is_caught_up;
 use bloodraven_types::enums::{ConvergenceState, RecoveryState};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::status::availability::{ranked_candidates, unavailability};
-use bloodraven_failover::view::primary;
+use bloodraven_group::view::{primary, work};
+use bloodraven_health::status::availability::{ranked_candidates, unavailability};
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::RunSummary;
 use bloodraven_types::{Group, GroupKey, Outcome, SiteRole, SiteSpec, Timestamp};
@@ -136,7 +136,7 @@ fn backups(group: &Group, now: Timestamp) -> Option<Value> {
 
 /// The sites that a request may name, best first.
 fn candidates(group: &Group) -> Vec<Value> {
-    if bloodraven_failover::restore::is_replacing_data(group) {
+    if work::is_replacing_data(group) {
         return Vec::new();
     }
     let (ranked, primary) = (ranked_candidates(group), primary::published(group));

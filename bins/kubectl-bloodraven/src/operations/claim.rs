@@ -9,7 +9,8 @@
 //! hold race, at least one sees the other.
 
 use anyhow::Context as _;
-use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
+use bloodraven_group::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
+use bloodraven_group::ownership::hold;
 use bloodraven_types::{ConfigDuration, Group, plugin};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -41,7 +42,7 @@ pub(crate) async fn acquire(
             }
             if claimant.kind.honours_holds() && !taken.renewed {
                 group.holds = server.active_holds(&group).await?;
-                if let Some(holding) = bloodraven_failover::ownership::hold::summarize_holds(&group) {
+                if let Some(holding) = hold::summarize_holds(&group) {
                     release_if_held(server, name, kind, claimant).await?;
                     return Ok(Attempt::Done(Err(ClaimRefusal::Deployment {
                         kind: claimant.kind,

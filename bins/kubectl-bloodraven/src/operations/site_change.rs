@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
 use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, plugin};
 

@@ -8,14 +8,14 @@ use std::fmt;
 use std::time::Duration;
 
 use bloodraven_archive::running_operation;
-use bloodraven_failover::binary_logs::problems::AT_RISK;
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::ownership::claim;
-use bloodraven_failover::restore::is_replacing_data;
-use bloodraven_failover::status::readiness::{NEEDED_CONTROLLERS, reason};
-use bloodraven_failover::status::summary;
-use bloodraven_failover::view::primary;
-use bloodraven_failover::{archiver, standby};
+use bloodraven_group::fitness;
+use bloodraven_group::fitness::code::{self, BINARY_LOGS_AT_RISK as AT_RISK};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::view::primary;
+use bloodraven_group::view::work::is_replacing_data;
+use bloodraven_group::{archiver, standby};
+use bloodraven_health::status::readiness::{NEEDED_CONTROLLERS, reason};
+use bloodraven_health::status::{standby_conditions, summary};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::backup::OperationKind;
 use bloodraven_types::enums::RecoveryState;
@@ -26,13 +26,12 @@ use bloodraven_types::source::SourceState;
 use bloodraven_types::{Group, Phase, SiteState, Timestamp};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::overdue::describe_overdue_phase;
 use super::render::backup::{describe_replacement, describe_stale_archiver};
 use super::render::staleness::{describe_absent, describe_ended_lease, describe_stale_status};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::queries::writable_sites;
 use crate::cluster::snapshot::GroupSnapshot;
-
-pub(crate) use self::overdue::describe_overdue_phase;
 
 /// For this long after a failover, replicas that have not reconnected yet are not a fault.
 const SETTLING_PERIOD: Duration = Duration::from_secs(15);
@@ -212,7 +211,8 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
     let is_unreachable = |site: &&SiteStatus| site.state == SiteState::Unreachable;
     let unreachable = || group.status.sites.iter().filter(is_unreachable);
     let primary = primary::published(group).filter(|primary| unreachable().all(|site| site.name != primary.as_str()));
-    if let Some(state) = standby::summary::following(group).filter(|state| !state.holds && standby::is_standby(group)) {
+    if let Some(state) = standby_conditions::following(group).filter(|state| !state.holds && standby::is_standby(group))
+    {
         let level = if state.reason == SourceState::Connecting.as_str() {
             Level::Changing
         } else {

@@ -1,6 +1,6 @@
 //! Checks that a site's pod can restart without an emergency failover, and becomes ready again afterwards.
 
-use bloodraven_failover::durability;
+use bloodraven_group::durability;
 use bloodraven_prerequisites::Finding;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::pods::is_mysql_pod;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bloodraven_failover::{Effect, LogLine};
+use bloodraven_group::run::step::{Effect, LogLine};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::{EventReason, Group, Outcome, Reason, RunId};
 use metrics_exporter_prometheus::PrometheusBuilder;

@@ -1,6 +1,7 @@
 //! Turns the annotations that request or cancel operations into the group's status.
 
-use bloodraven_failover::restore::{is_replacing_data, unfinished};
+use bloodraven_group::restore::unfinished;
+use bloodraven_group::view::work::is_replacing_data;
 use bloodraven_types::backup::{Operation, OperationKind, RestoreRequest};
 use bloodraven_types::sql::SYSTEM_SCHEMAS;
 use bloodraven_types::{Group, Timestamp, annotation};

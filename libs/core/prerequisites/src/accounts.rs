@@ -1,7 +1,7 @@
 //! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
 
-use bloodraven_failover::binary_logs;
-use bloodraven_failover::fitness::rules::has_writing_init_connect;
+use bloodraven_health::fitness::rules::has_writing_init_connect;
+use bloodraven_reconcile::binary_logs;
 use bloodraven_types::sql::{GTID_TAG_PRIVILEGE, KILL_ROLE, PURGE_PRIVILEGES, SESSION_ROLE, quoted};
 use bloodraven_types::{SiteName, SiteState, plugin};
 

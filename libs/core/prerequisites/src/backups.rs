@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::archiver;
+use bloodraven_group::archiver;
 use bloodraven_types::sql::{BACKUP_PRIVILEGES, RESTORED_SCHEMAS, TABLE_RESTORE_PRIVILEGES};
 use bloodraven_types::{Group, Timestamp, kubectl, plugin};
 

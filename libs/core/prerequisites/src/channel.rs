@@ -1,6 +1,6 @@
 //! Checks the replication topology: each replica needs one GTID-based channel to the primary.
 
-use bloodraven_failover::fitness;
+use bloodraven_group::{fitness, standby};
 use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::counted;
@@ -53,7 +53,7 @@ fn check_primary(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Ne
         .settings
         .channels
         .first()
-        .filter(|_| !bloodraven_failover::standby::is_standby(view.survey.group))?;
+        .filter(|_| !standby::is_standby(view.survey.group))?;
     let detail = format!("the intended primary replicates from {}", channel.source);
     Some(Need::manual(Finding::error(detail).at_site(site).with_fix(
         "specify its source as the primary, or remove replication on this server (STOP REPLICA; RESET REPLICA ALL)",

@@ -1,7 +1,7 @@
 //! Lists what a server that encrypts some of its data still stores in plain text, and reports missing keys.
 
-use bloodraven_failover::encryption::describe_missing_key;
-use bloodraven_failover::names::format_name_list;
+use bloodraven_group::encryption::describe_missing_key;
+use bloodraven_group::names::format_name_list;
 use bloodraven_types::{Group, SiteName};
 
 use crate::facts::Server;

@@ -1,7 +1,7 @@
 //! Checks for the protections that a new installation has, and an upgraded or adopted one may lack.
 
-use bloodraven_failover::standby;
-use bloodraven_failover::status::spread::{self, reason};
+use bloodraven_group::standby;
+use bloodraven_health::status::spread::{self, reason};
 use bloodraven_types::names::{CACHE_APP_PASSWORD_KEY, CACHE_APP_USER};
 use bloodraven_types::tls::{CA_KEY, PINS_DIRECTORY_KEY};
 use bloodraven_types::{Group, plugin};

@@ -1,7 +1,6 @@
 //! Turns the rules that the servers' settings violate into findings, and plans the statements of their remedies.
 
-use bloodraven_failover::fitness::rules::{Remedy, Violation, find_violations};
-use bloodraven_failover::fitness::settings::Settings;
+use bloodraven_health::fitness::rules::{Remedy, Settings, Violation, find_violations};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::{SiteName, SiteRole};
 

@@ -1,6 +1,6 @@
 //! Checks that a shutdown cannot confirm commits that no replica has received.
 
-use bloodraven_failover::durability;
+use bloodraven_group::durability;
 use bloodraven_types::plugin;
 
 use crate::finding::Finding;

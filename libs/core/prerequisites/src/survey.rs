@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_group::standby;
 use bloodraven_types::enums::SiteRole;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName, plugin};
@@ -39,9 +40,7 @@ impl Survey<'_> {
         }
         let active = self.group.status.active_site.as_ref();
         let is_open = |site: &&SiteName| self.servers.get(*site).is_some_and(|server| !server.is_fenced());
-        if let Some(active) =
-            active.filter(|site| is_open(site) || bloodraven_failover::standby::is_standby(self.group))
-        {
+        if let Some(active) = active.filter(|site| is_open(site) || standby::is_standby(self.group)) {
             return Ok(active.clone());
         }
         let candidates = self.group.spec.sites.iter().filter(|site| match site.role {

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::leading::{self, TermCallbacks};
-use bloodraven_failover::ownership::leadership::{Candidate, request_timeout};
 use bloodraven_kubernetes::KubernetesLeaders;
+use bloodraven_lease::leadership::{Candidate, request_timeout};
 use bloodraven_ports::LeaderError;
 use bloodraven_service::config::{CommonConfig, Config};
 use bloodraven_service::{BoxError, Context, Heartbeat, ReadinessCheck, Term};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::planned::{AdmissionFact, CatchUpFact, DrainFact, FenceFact};
-use bloodraven_failover::{Input, Verdict, Write, commands, step};
+use bloodraven_failover::{commands, step};
+use bloodraven_group::run::step::{AdmissionFact, CatchUpFact, DrainFact, FenceFact, Input, Verdict, Write};
 use bloodraven_types::enums::{Durability, OnSyncTimeout};
 use bloodraven_types::fact::{CaughtUp, Drained, Fenced, Granted};
 use bloodraven_types::group::{
@@ -21,9 +21,8 @@ use uuid::Uuid;
 use crate::cache::SimCaches;
 use crate::journal::Writer;
 use crate::server::{Replica, Server};
-use crate::world::World;
-
 pub use crate::sites::{PEER, READER, SOURCE, TARGET};
+use crate::world::World;
 
 /// The number of transactions that exist before a simulation starts.
 const INITIAL_TRANSACTIONS: u64 = 100;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::{GuardProbe, ServerProbe, ServerProbeError};
+use bloodraven_lease::sidecar::{GuardProbe, ServerProbe, ServerProbeError};
 use bloodraven_types::SiteName;
 
 use crate::blocking::GUARD_SESSION;
@@ -14,8 +14,7 @@ use crate::mysqld::{self, Variable};
 use crate::processes::sidecar_of;
 use crate::scenario::{DisturbanceKind, ServerFault};
 use crate::server::{Link, Server};
-use crate::sites::OUTSIDE;
-use crate::sites::known_site;
+use crate::sites::{OUTSIDE, known_site};
 use crate::world::{Arrival, WorldState};
 
 /// Grace period for a newly started sidecar, which knows nothing about an unresponsive server.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::LogLine;
+use bloodraven_group::run::step::LogLine;
 use bloodraven_ports::PodRole;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::{Command, EventReason, Fact, Phase, RunRef, SiteName, WriteLease};

@@ -1,6 +1,6 @@
 //! The server outside the group, which a standby follows.
 
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ServerObservation;
 use bloodraven_types::SiteName;

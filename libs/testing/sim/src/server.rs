@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use bloodraven_group::site_data;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession, ServerExamination, ServerObservation};
 use bloodraven_types::inspection::{ServerSettings, TableInventory};
@@ -14,11 +15,10 @@ use bloodraven_types::{ServerUuid, SiteName};
 
 use crate::contents::Contents;
 use crate::mysqld::{Mysqld, Variable, Variables};
-use crate::statement::Refusal;
-use crate::transaction::{Change, CommittedTransaction, PendingCommit};
-
 pub use crate::replica::Replica;
+use crate::statement::Refusal;
 pub use crate::transaction::Transaction;
+use crate::transaction::{Change, CommittedTransaction, PendingCommit};
 
 /// The startup configuration of every server: read-only.
 const STARTUP_VARIABLES: Variables = Variables {
@@ -258,9 +258,7 @@ impl Server {
             self.accepts_writes()
         } else {
             // The end of a failed clone's session admits nobody whom the clone has kept out.
-            let is_shut = self.read_only
-                && self.offline_mode
-                && bloodraven_failover::repair::reclone::has_discarded_data(&self.executed);
+            let is_shut = self.read_only && self.offline_mode && site_data::has_discarded_data(&self.executed);
             !(self.super_read_only || is_shut)
         }
     }

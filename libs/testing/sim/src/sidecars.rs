@@ -6,9 +6,9 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bloodraven_controllers::sidecar::IncomingRequest;
-use bloodraven_failover::fitness;
-use bloodraven_failover::repair::rejoin;
+use bloodraven_group::fitness;
 use bloodraven_ports::{GroupAccess, SidecarError, Sidecars};
+use bloodraven_reconcile::repair::rejoin;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarAnswer, SidecarRequest, SidecarStatus};
 use bloodraven_types::rejoin::SavedTail;

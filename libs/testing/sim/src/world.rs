@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::PersistedState;
+use bloodraven_lease::sidecar::PersistedState;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::{Group, GroupKey, Phase, SiteName, Timestamp, WriteLease};
 

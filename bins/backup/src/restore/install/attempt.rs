@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::restore::{Attempt, RestoreError};
-use bloodraven_failover::restore::record::Refusal;
 use bloodraven_kubernetes::KubernetesStore;
 use bloodraven_mysql::{MysqlDatabase, MysqlOptions, MysqlSession};
 use bloodraven_ports::{Database as _, DatabaseError, ServerAddress};
+use bloodraven_reconcile::restore::record::Refusal;
 use bloodraven_service::SystemClock;
 use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteSpec};
 

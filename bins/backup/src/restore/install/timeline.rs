@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use bloodraven_archive::{Entry, Owner, Plan, Promotion, Restored};
 use bloodraven_bucket::Bucket;
 use bloodraven_controllers::restore::read_claim;
-use bloodraven_failover::lineage;
+use bloodraven_group::{lineage, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::lineage::LineageEntry;
@@ -107,10 +107,7 @@ pub(super) async fn require_own_archive_or_no_tables(
     present: &GtidSet,
 ) -> Result<()> {
     // A repeated attempt may find the tables that the first one has restored.
-    if present.is_empty()
-        || bloodraven_failover::restore::unfinished(group).is_some()
-        || own_head(task, group).await?.is_some()
-    {
+    if present.is_empty() || restore::unfinished(group).is_some() || own_head(task, group).await?.is_some() {
         return Ok(());
     }
     for site in sites {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use bloodraven_archive::{Plan, TableSelector};
 use bloodraven_bucket::Bucket;
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_types::text::counted;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bloodraven_failover::fitness;
+use bloodraven_group::fitness;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, FreeSpace};
 use bloodraven_ports::ServerAddress;

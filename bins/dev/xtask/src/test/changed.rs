@@ -125,7 +125,11 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     ),
     (
         &["proxy"],
-        &["libs/formats/mysql-protocol/src", "libs/adapters/mysql-proxy/src", "bins/proxy"],
+        &[
+            "libs/formats/mysql-protocol/src",
+            "libs/adapters/mysql-proxy/src",
+            "bins/proxy",
+        ],
     ),
     (
         &["plugin", "prepare", "sql", "verify"],
@@ -133,7 +137,12 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     ),
     (
         &["tls", "users", "shared_cluster"],
-        &["libs/process/runtime/src", "libs/process/service/src", "k8s/nats", "k8s/rbac"],
+        &[
+            "libs/process/runtime/src",
+            "libs/process/service/src",
+            "k8s/nats",
+            "k8s/rbac",
+        ],
     ),
 ];
 

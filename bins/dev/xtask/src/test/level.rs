@@ -198,7 +198,7 @@ mod tests {
     fn starts_servers(path: &Path) -> bool {
         let uses_servers = |text: &str| text.contains("bloodraven_lab") || text.contains("bloodraven_stack");
         if path.is_dir() {
-            return dirs(&path.to_path_buf()).iter().any(|inner| starts_servers(inner));
+            return dirs(path).iter().any(|inner| starts_servers(inner));
         }
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let modules = text

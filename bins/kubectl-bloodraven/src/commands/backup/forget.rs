@@ -1,8 +1,8 @@
 //! `backup --forget`: confirms that a group no longer has an archiver. One that returns writes `status.backup` again.
 
 use anyhow::Result;
-use bloodraven_failover::archiver::{MAX_REPORT_AGE, silent_since};
-use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_group::archiver::{MAX_REPORT_AGE, silent_since};
+use bloodraven_group::view::work::is_replacing_data;
 use bloodraven_types::text::escape_controls;
 use serde_json::json;
 

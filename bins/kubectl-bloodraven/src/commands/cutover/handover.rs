@@ -4,8 +4,9 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, bail, ensure};
-use bloodraven_failover::standby::handover::{self, Handover, Obstacle, Options, Step};
-use bloodraven_failover::standby::{self, series};
+use bloodraven_group::standby;
+use bloodraven_reconcile::standby::handover::{self, Handover, Obstacle, Options, Step};
+use bloodraven_reconcile::standby::series;
 use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use bloodraven_failover::{fitness, standby};
+use bloodraven_group::{fitness, standby};
 use bloodraven_types::annotation::{CUTOVER, CUTOVER_DRY_RUN};
 use bloodraven_types::source::{Cutover as Progress, CutoverRequest, CutoverState};
 use bloodraven_types::{ConfigDuration, Group, SiteState, plugin};

@@ -3,7 +3,7 @@
 //! The plugin needs no database password and no permission beyond annotating groups: the topology manager queries the
 //! servers and writes the result to the status.
 
-use bloodraven_failover::ownership::hold::summarize_holds;
+use bloodraven_group::ownership::hold::summarize_holds;
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding};

@@ -5,8 +5,8 @@ mod schedule;
 
 use std::time::Duration;
 
-use bloodraven_failover::status::availability::ranked_candidates;
-use bloodraven_failover::view::primary;
+use bloodraven_group::view::primary;
+use bloodraven_health::status::availability::ranked_candidates;
 use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use clap::Args;

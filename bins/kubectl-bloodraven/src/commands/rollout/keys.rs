@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use bloodraven_failover::encryption;
+use bloodraven_group::encryption;
 use bloodraven_mysql::keyring::SecretKeys;
 use bloodraven_types::Group;
 use k8s_openapi::api::core::v1::Secret;

@@ -3,14 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::is_vacated;
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::ownership::hold;
+use bloodraven_cache_topology::is_vacated;
 use bloodraven_failover::planned::{self, Refusal};
-use bloodraven_failover::repair::reclone;
-use bloodraven_failover::status::availability::{is_caught_up, ranked_candidates, unavailability};
-use bloodraven_failover::view::primary;
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::hold;
+use bloodraven_group::view::{primary, work};
+use bloodraven_group::{durability, fitness};
+use bloodraven_health::status::availability::{is_caught_up, ranked_candidates, unavailability};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus};
 use bloodraven_types::group::ClaimKind;
@@ -135,7 +134,7 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
         let member = members.find(|member| {
             !accepts_writes(member) && (broken.len() == 1 || is_down(group, member) || trails_master(member))
         });
-        return match member.filter(|_| reclone::active_reclone(group).is_none()) {
+        return match member.filter(|_| work::active_reclone(group).is_none()) {
             Some(member) => restart(group, member),
             None => Step::Wait(problem.clone()),
         };

@@ -6,7 +6,7 @@ mod keys;
 use std::assert_matches;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::vacate_request;
+use bloodraven_cache_topology::vacate_request;
 use bloodraven_types::annotation::{PAUSED_SITES, PLANNED_FAILOVER, VACATE_CACHE};
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus, DragonflyStatus};
 use bloodraven_types::enums::Durability;

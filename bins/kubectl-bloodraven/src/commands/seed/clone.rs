@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use bloodraven_failover::standby;
 use bloodraven_mysql::{Administrator, AdministratorError};
 use bloodraven_mysql_admin::query;
+use bloodraven_reconcile::standby::series;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::TlsMode;
@@ -33,7 +33,7 @@ pub(super) async fn check(source: &mut Administrator, head: &mut Administrator) 
     );
     let (theirs, ours) = (theirs.only(), ours.only());
     ensure!(
-        standby::series(theirs) == standby::series(ours),
+        series(theirs) == series(ours),
         "MySQL {ours} cannot clone {theirs}; {advice}"
     );
     let may_clone = query::grants(source).await?.has_global("BACKUP_ADMIN");

@@ -15,14 +15,16 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use bloodraven_failover::fitness;
-use bloodraven_failover::ownership::claimant::Claimant;
-use bloodraven_failover::repair::reclone::{active_reclone, has_discarded_data};
-use bloodraven_failover::standby::{self, SEED_CLAIM_HOLDER};
-use bloodraven_failover::view::recorded;
+use bloodraven_group::fitness;
+use bloodraven_group::ownership::claimant::Claimant;
+use bloodraven_group::site_data::has_discarded_data;
+use bloodraven_group::standby::{self, SEED_CLAIM_HOLDER};
+use bloodraven_group::view::recorded;
+use bloodraven_group::view::work::active_reclone;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql_admin::query;
 use bloodraven_prerequisites::{Severity, guard_statements};
+use bloodraven_reconcile::standby::series;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::source::SourceState;
 use bloodraven_types::{Group, SiteName, SiteSpec, plugin};
@@ -335,7 +337,7 @@ impl Seeding<'_> {
                 .during(Box::pin(dump.load(&mut head.session, self.start)))
                 .await?;
             let version: String = query::value(&mut head.session, "VERSION()").await?;
-            let is_old = standby::series(&version) < Some((8, 2));
+            let is_old = series(&version) < Some((8, 2));
             let reset = if is_old {
                 "RESET MASTER"
             } else {

@@ -3,9 +3,10 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, bail, ensure};
-use bloodraven_failover::fitness;
-use bloodraven_failover::repair::reclone::{active_reclone, has_discarded_data};
-use bloodraven_failover::view::recorded;
+use bloodraven_group::fitness;
+use bloodraven_group::site_data::has_discarded_data;
+use bloodraven_group::view::recorded;
+use bloodraven_group::view::work::active_reclone;
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::{ConvergenceState, ReclonePhase};
 use bloodraven_types::{EventReason, SiteName};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use bloodraven_failover::view::ServerView;
-use bloodraven_failover::{fitness, standby};
+use bloodraven_group::view::ServerView;
+use bloodraven_group::{fitness, standby};
 use bloodraven_mysql::{Administrator, MysqlSession};
 use bloodraven_mysql_admin::query;
 use bloodraven_ports::{Authority, DatabaseSession as _, Locked};

@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use bloodraven_failover::fitness::{self, code};
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::standby;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteRole};
 use clap::Args;
@@ -102,7 +103,7 @@ pub(crate) async fn run(server: &ApiServer, options: &Verify) -> anyhow::Result<
     let mut comparison = Comparison {
         options,
         primary: Primary {
-            is_head: bloodraven_failover::standby::is_standby(&group),
+            is_head: standby::is_standby(&group),
             reader,
             locker,
             load: options.load,

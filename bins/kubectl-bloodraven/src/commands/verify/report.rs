@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use bloodraven_failover::fitness::{self, annotations, code};
+use bloodraven_group::fitness::{self, annotations, code};
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA};
 use bloodraven_types::{Group, SiteName, plugin};
 

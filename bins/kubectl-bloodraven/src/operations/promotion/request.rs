@@ -1,9 +1,9 @@
 //! Validates a planned failover request against one read of the group, before anything is written.
 
-use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::describe_unknown_site;
-use bloodraven_failover::status::availability::unavailability;
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::view::primary;
+use bloodraven_health::status::availability::unavailability;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
 use bloodraven_types::{Group, PlannedFailover, RunId, SiteName, plugin};
@@ -56,13 +56,13 @@ pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) 
     if site.role != SiteRole::PrimaryCandidate {
         return Decision::Invalid(format!("{} is a {} site and is never promoted", site.name, site.role));
     }
-    if let Some(standing) = automation_hold::active_hold(group) {
+    if let Some(standing) = claim::active_hold(group) {
         return Decision::Busy(match standing.run_id {
             Some(run_id) => format!(
                 "automation is held since run {run_id} ended; repair the sites, then run: {}",
                 plugin!(group.key, "ack-planned-failover-hold")
             ),
-            None => automation_hold::describe_hold(None),
+            None => claim::describe_hold(None),
         });
     }
     if let Some(pending) = group.annotation(PLANNED_FAILOVER) {

@@ -1,7 +1,8 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::status::spread;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::view::work;
+use bloodraven_health::status::spread;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, Timestamp, plugin};
@@ -41,7 +42,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
     text.push('\n');
     text.push_str(&sites(group, columns, now));
     // The fixes for the sites' problems would interfere with a restore.
-    if bloodraven_failover::restore::is_replacing_data(group) {
+    if work::is_replacing_data(group) {
         text.push_str(&caches(group));
     } else {
         text.extend([unready_sites(group), caches(group), recovery(group, now).to_string()]);
@@ -76,9 +77,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
     text.push_str(&history(group, usize::MAX, now));
     text.push_str(&operations(group, usize::MAX, now));
     // Conditions that nothing updates would contradict the verdict, and so would their advice during a restore.
-    if describe_stale_status(group, &seen.liveness, now).is_none()
-        && !bloodraven_failover::restore::is_replacing_data(group)
-    {
+    if describe_stale_status(group, &seen.liveness, now).is_none() && !work::is_replacing_data(group) {
         text.push_str(&conditions(group, now));
     }
     text

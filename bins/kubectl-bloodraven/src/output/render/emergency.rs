@@ -1,7 +1,7 @@
 //! Renders the latest emergency failover: its cause, its target and the reason it is waiting.
 
 use bloodraven_failover::emergency::describe_unpromotable;
-use bloodraven_failover::status::run_history::is_false_alarm;
+use bloodraven_health::status::run_history::is_false_alarm;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, Timestamp};

@@ -1,6 +1,6 @@
 //! The list of groups.
 
-use bloodraven_failover::status::run_history::is_false_alarm;
+use bloodraven_health::status::run_history::is_false_alarm;
 use bloodraven_types::enums::SiteState;
 use bloodraven_types::{EmergencyFailover, Group, Outcome, PlannedFailover, Timestamp};
 

@@ -1,6 +1,6 @@
 //! Renders the history of rewinds, clones and restores.
 
-use bloodraven_failover::status::operations::{MAX_OPERATIONS, latest_operations};
+use bloodraven_health::status::operations::{MAX_OPERATIONS, latest_operations};
 use bloodraven_types::{Group, Timestamp};
 use serde::Serialize;
 

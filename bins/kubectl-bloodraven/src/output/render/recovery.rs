@@ -1,6 +1,6 @@
 //! Renders sites that are not replicating from the primary, with the next step for each.
 
-use bloodraven_failover::restore::deferred;
+use bloodraven_group::restore::deferred;
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::text::counted;

@@ -1,7 +1,9 @@
 //! Selects the runbook sections that `explain` links to.
 
-use bloodraven_failover::ownership::automation_hold;
-use bloodraven_failover::{durability, fitness, standby};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::standby::after_cutover;
+use bloodraven_group::{durability, fitness};
+use bloodraven_health::status::standby_conditions;
 use bloodraven_prerequisites::expires_soon;
 use bloodraven_types::enums::{ConvergenceReason, Outcome, Phase, RecoveryState, WaitReason};
 use bloodraven_types::group::SiteStatus;
@@ -61,19 +63,16 @@ pub(super) fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&
     };
     [
         (writers > 1, Section::GroupWithTwoWriters.link()),
-        (
-            automation_hold::active_hold(group).is_some(),
-            Section::AutomationHeld.link(),
-        ),
+        (claim::active_hold(group).is_some(), Section::AutomationHeld.link()),
         (needs_human, Section::FailoverNeedsHuman.link()),
         (
             !seen.has_writer || emergency.is_some_and(|run| !run.phase.is_terminal()),
             Section::GroupWithoutWriter.link(),
         ),
         (!seen.has_controllers || lacks_controller, Section::WithoutLeader.link()),
-        (standby::summary::source_problem(group).is_some(), SOURCE_NOT_FOLLOWED),
+        (standby_conditions::source_problem(group).is_some(), SOURCE_NOT_FOLLOWED),
         (
-            standby::former_source::late_writes(group).is_some(),
+            after_cutover::late_writes(group).is_some(),
             Section::FormerSourceWritten.link(),
         ),
         (seen.has_writer && durability::is_alone(group), PRIMARY_ALONE),

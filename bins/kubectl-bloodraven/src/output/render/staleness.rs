@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
-use bloodraven_failover::view::primary;
-use bloodraven_failover::{fitness, standby};
+use bloodraven_group::view::primary;
+use bloodraven_group::{fitness, standby};
+use bloodraven_health::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
 use bloodraven_types::{Group, SiteState, Timestamp, plugin};
 
 use super::formatting::ago;

@@ -1,6 +1,6 @@
 //! One line each for a group's schedule and its source.
 
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_types::Group;
 use bloodraven_types::annotation::SCHEDULED_FAILOVER;
 use bloodraven_types::scheduled_failover::ScheduledFailover;

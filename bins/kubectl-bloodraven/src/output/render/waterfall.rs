@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::status::run_history::latest_runs;
+use bloodraven_health::status::run_history::latest_runs;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::{RunKind, RunSummary};
 use bloodraven_types::record::RecordedOutage;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim;
-use bloodraven_failover::status::run_history::latest_runs;
+use bloodraven_group::ownership::claim;
+use bloodraven_health::status::run_history::latest_runs;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::{Group, Phase, Timestamp};
 

@@ -9,7 +9,7 @@ mod variables;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use bloodraven_failover::standby;
+use bloodraven_group::standby::{self, after_cutover};
 use bloodraven_mysql::{Administrator, ClientTls, Host, MysqlOptions};
 use bloodraven_ports::{Password, ServerAddress};
 use bloodraven_prerequisites::{Finding, Severity};
@@ -20,11 +20,10 @@ use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::core::v1::Secret;
 
 use self::address::parse_address;
+pub(crate) use self::facts::ServerFacts;
 use self::obstacles::Survey;
 use super::passwords::{decode_utf8, trim_password};
 use crate::cluster::api::ApiServer;
-
-pub(crate) use self::facts::ServerFacts;
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -124,7 +123,7 @@ pub(crate) async fn for_doctor(
     servers: &[ServerFacts],
 ) -> Vec<Finding> {
     if !standby::is_standby(group) {
-        return Vec::from_iter(standby::former_source::describe_late_writes(group).map(Finding::error));
+        return Vec::from_iter(after_cutover::describe_late_writes(group).map(Finding::error));
     }
     let mut found = Vec::from_iter(standby::status(group).and_then(|status| {
         let detail = format!("the source {}: {}: {}", status.address, status.state, status.message);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use bloodraven_failover::standby::{series, writers};
 use bloodraven_mysql::Administrator;
 use bloodraven_mysql_admin::query::{self, Row};
 use bloodraven_prerequisites::{Finding, Severity};
+use bloodraven_reconcile::standby::{series, writers};
 use bloodraven_types::inspection::query::log_status_query;
 use bloodraven_types::source::accounts::SourceAccounts;
 use bloodraven_types::source::provider::Provider;

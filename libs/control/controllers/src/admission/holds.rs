@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::hold::{self, HoldWatch};
+use bloodraven_group::ownership::hold::{self, HoldWatch};
 use bloodraven_ports::{Clock, GroupStore, HoldEvent, HoldStore};
 use bloodraven_types::hold::DeploymentHold;
 use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid};

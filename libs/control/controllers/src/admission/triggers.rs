@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bloodraven_failover::ownership::hold::is_revoked;
 use bloodraven_failover::planned::triggers;
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::hold::is_revoked;
+use bloodraven_group::view::primary;
 use bloodraven_ports::{Clock, GroupStore, SitePod, StoreError};
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
+use bloodraven_health::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::{Group, SiteName};

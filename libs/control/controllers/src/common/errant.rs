@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bloodraven_failover::repair::evidence;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
+use bloodraven_reconcile::repair::evidence;
 use bloodraven_types::{Group, ServerUuid, Timestamp};
 
 /// More errant transactions than this are not examined: one empty transaction is committed for each, in a single round trip.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::kills::{KillReason, Obstacle};
+use bloodraven_health::kills::{KillReason, Obstacle};
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
 use bloodraven_types::Group;
 use bloodraven_types::fact::NamedSession;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::settings::Settings;
-use bloodraven_failover::fitness::{self, Inspection};
-use bloodraven_failover::view::primary;
+use bloodraven_group::fitness;
+use bloodraven_group::view::primary;
+use bloodraven_health::fitness::Inspection;
+use bloodraven_health::fitness::rules::Settings;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings};

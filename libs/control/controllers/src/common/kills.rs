@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::kills::{self, KillOrder, Obstacle, Suspects};
+use bloodraven_health::kills::{self, KillOrder, Obstacle, Suspects};
 use bloodraven_ports::{
     ApplicationSession, BlockingSession, Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, KillScope,
     LockWait, Ports,

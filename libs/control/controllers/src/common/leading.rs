@@ -10,7 +10,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::leadership::{Candidate, LeaderState, LeaseResponse, Request};
+use bloodraven_lease::leadership::{Candidate, LeaderState, LeaseResponse, Request};
 use bloodraven_ports::{Clock, LeaderError, LeaderStore};
 use bloodraven_types::ReplicaIdentity;
 use futures::FutureExt;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lease::{MAKE_WRITABLE_WINDOW, change};
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
+use bloodraven_lease::{MAKE_WRITABLE_WINDOW, change};
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, LeaseStore, Ports, ServerAddress, Sidecars,
 };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::names::format_name_list;
+use bloodraven_group::names::format_name_list;
 use bloodraven_ports::{DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::status::readiness::{self, NEEDED_CONTROLLERS, STATUS_WRITER, TOPOLOGY_MANAGER, reason};
-use bloodraven_failover::status::summary::ConditionState;
+use bloodraven_health::status::readiness::{self, NEEDED_CONTROLLERS, STATUS_WRITER, TOPOLOGY_MANAGER, reason};
+use bloodraven_health::status::summary::ConditionState;
 use bloodraven_ports::{Actor, Bus, Clock, PresenceReply};
 use bloodraven_types::GroupKey;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::{ProbeError, ProbeResult, ProbeResults};
-use bloodraven_failover::health::detection::ProbeOutcome;
+use bloodraven_group::view::probe_results::{ProbeError, ProbeResult, ProbeResults};
+use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::{Group, SiteName, SiteState};

@@ -1,6 +1,6 @@
 //! Prepares the replication threads of a site for an emergency failover.
 
-use bloodraven_failover::durability;
+use bloodraven_group::durability;
 use bloodraven_ports::{DatabaseError, DatabaseSession, Locked, Ports, ReplicationSource, ServerObservation};
 use bloodraven_types::Group;
 

@@ -1,6 +1,6 @@
 //! Takes the role lock under the authority of a run, or of a condition on the group.
 
-use bloodraven_failover::ownership::claim::NotLive;
+use bloodraven_group::ownership::claim::NotLive;
 use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, RoleLock, ServerAddress,
     ServerObservation, StoreError,

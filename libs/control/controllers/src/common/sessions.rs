@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::standby::{Finding, SourceView};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Database, DatabaseError, DatabaseSession, HostResponse, ServerAddress, SourceError, SourceRead,
 };
-use bloodraven_types::source::SourceSpec;
-use bloodraven_types::source::SourceState;
+use bloodraven_reconcile::standby::{Finding, SourceView};
+use bloodraven_types::source::{SourceSpec, SourceState};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, GroupKey, SiteName};
 

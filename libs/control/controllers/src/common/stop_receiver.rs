@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::emergency::has_errant_transactions;
-use bloodraven_failover::fitness::is_paused;
+use bloodraven_group::fitness::is_paused;
 use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerAddress};
 use bloodraven_types::{Group, RunRef, SiteName, SiteSpec};
 

@@ -8,13 +8,14 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::ProbeResults;
-use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_failover::{durability, standby};
+use bloodraven_group::durability;
+use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{
     ApplicationSession, Clock, DatabaseError, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress,
     ServerObservation,
 };
+use bloodraven_reconcile::standby::cutover;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName, plugin};
@@ -137,7 +138,7 @@ impl MakeWritable<'_> {
             *group = read_claim().await.map_err(NotWritable::Claim)?;
         }
         let (group, claimed_at) = (&*group, ctx.clock.monotonic());
-        if let Some(refusal) = standby::cutover::find_refusal(group, &session.address().site) {
+        if let Some(refusal) = cutover::find_refusal(group, &session.address().site) {
             return Err(NotWritable::Guard(refusal));
         }
         let mut passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;

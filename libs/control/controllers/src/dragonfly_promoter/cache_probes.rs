@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{self, CacheProbe, CacheProbes};
+use bloodraven_cache_topology as cache_topology;
+use bloodraven_cache_topology::{CacheProbe, CacheProbes};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePod, CachePublication, Clock, Ports};
 use bloodraven_types::{Group, SiteName, Timestamp};
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{Pairing, evaluate_pairing};
-use bloodraven_failover::checks::SitePair;
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_cache_topology::{Pairing, evaluate_pairing};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::run::sites::SitePair;
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, GroupStore, Ports};
 use bloodraven_types::Group;
 use bloodraven_types::cache::CacheObstacleKind::{Lasting, Temporary};

@@ -17,13 +17,12 @@ mod takeover;
 mod topology;
 mod work;
 
-use bloodraven_failover::checks::judge;
-use bloodraven_failover::deadlines;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::view::probe_results;
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheReport;
 use bloodraven_types::fact::{CacheFailed, Fact};
 use bloodraven_types::{Group, Reason, SiteName};
-
 pub use check::check_cache;
 pub use gate::{CacheGate, TakeoverTracker};
 pub use sync::sync_cache;
@@ -167,10 +166,10 @@ async fn observe<K: Cache, L: CachePublication, P: Ports>(
     ctx: &CacheContext<K, L, P>,
     group: &Group,
     site: &SiteName,
-) -> judge::ProbeResult {
+) -> probe_results::ProbeResult {
     match group.site(site) {
         Some(spec) => probe::probe_site(&ctx.ctx, group, spec).await,
-        None => Err(judge::ProbeError::UnknownSite(site.clone())),
+        None => Err(probe_results::ProbeError::UnknownSite(site.clone())),
     }
 }
 
@@ -183,5 +182,8 @@ async fn find_other_writer<K: Cache, L: CachePublication, P: Ports>(
     let source = run.source_site.as_ref()?;
     let but = [source, &run.target_site];
     let answers = probe::probe_sites(&ctx.ctx, group, &but).await;
-    judge::classify_peers(group, &but, &answers).writable.first().cloned()
+    probe_results::classify_peers(group, &but, &answers)
+        .writable
+        .first()
+        .cloned()
 }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, record_candidate, record_master};
-use bloodraven_failover::deadlines;
+use bloodraven_cache_topology::{CacheAction, CachePromotionCause, record_candidate, record_master};
+use bloodraven_group::run::deadlines;
 use bloodraven_ports::{
     Cache, CacheAddress, CacheError, CachePublication, CacheTakeover, Clock, GroupStore, Ports, StoreError,
     TakeoverError,

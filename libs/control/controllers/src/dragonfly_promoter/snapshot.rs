@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::upgrade::{current_snapshot, master_to_save};
+use bloodraven_cache_topology::upgrade::{current_snapshot, master_to_save};
 use bloodraven_ports::{
     Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports, PublicationError,
     StoreError,

@@ -2,10 +2,9 @@
 //! completes only when that process sees it succeed.
 
 use std::collections::BTreeMap;
-
 use std::time::Duration;
 
-use bloodraven_failover::deadlines;
+use bloodraven_group::run::deadlines;
 use bloodraven_ports::{
     Cache, CacheAddress, CacheLabels, CacheObservation, CachePublication, CacheTakeover, Clock, GroupStore, Ports,
 };

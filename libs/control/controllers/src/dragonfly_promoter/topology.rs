@@ -8,18 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::upgrade::master_to_save;
-use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_cache_topology::upgrade::master_to_save;
+use bloodraven_cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
 use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
 
-use super::CacheContext;
 use super::cache_probes::{MasterPods, add_pod_details, compare_restarted_master, probe_caches, protect_replicas};
 use super::promotion::promote;
-use super::snapshot;
+use super::{CacheContext, snapshot};
 use crate::common::watched_groups::GroupWatchEvent;
 
 /// How often unchanged labels are verified.

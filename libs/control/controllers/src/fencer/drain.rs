@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim;
+use bloodraven_group::ownership::claim;
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, Ports, ServerAddress, SessionSnapshot, StoreError,
 };

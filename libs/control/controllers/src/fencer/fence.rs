@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::{self, Grant, Peers};
-use bloodraven_failover::deadlines;
-use bloodraven_failover::names::format_name_list;
-use bloodraven_failover::ownership::claim::NotLive;
+use bloodraven_failover::checks::judge::{self, Grant};
+use bloodraven_group::names::format_name_list;
+use bloodraven_group::ownership::claim::NotLive;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::view::probe_results::{self, Peers};
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, Locked, Ports, ServerObservation,
 };
@@ -306,7 +307,7 @@ impl<P: Ports> Fencing<'_, P> {
             writable,
             unreadable,
             unresponsive_readers: silent_readers,
-        } = judge::classify_peers(group, &[source], &answers);
+        } = probe_results::classify_peers(group, &[source], &answers);
         if let Some(site) = writable.first() {
             let detail = format!("site \"{site}\" is writable while the source is fenced");
             return Ok(self.failed(Reason::ForeignWritable, detail));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::rollback_gate::{self, NoUnfence};
-use bloodraven_failover::ownership::claim::NotLive;
+use bloodraven_group::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{Fact, UnfenceFailed, UnfenceObstacle};

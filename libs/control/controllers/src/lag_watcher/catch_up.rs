@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_group::ownership::claim;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Bus, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::command::AwaitCatchUp;
@@ -47,7 +48,7 @@ pub async fn await_catch_up<P: Ports, B: Bus>(
         ));
     };
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
-    bloodraven_failover::ownership::claim::check_live(&group, &given.about, None, ctx.clock.now())?;
+    claim::check_live(&group, &given.about, None, ctx.clock.now())?;
     let address = |site: &SiteName| group.site(site).map(|site| ServerAddress::administrative(&group, site));
     let (Some(source), Some(target)) = (address(&command.source), address(&command.target)) else {
         return Ok(failed(

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids::has_applied_all;
 use bloodraven_failover::emergency;
-use bloodraven_failover::health::detection::ProbeOutcome;
+use bloodraven_group::view::gtids::has_applied_all;
 use bloodraven_gtid::GtidSet;
+use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
 use bloodraven_types::{Fact, Group, SiteName};

@@ -9,12 +9,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone;
-use bloodraven_failover::view::points_to;
-use bloodraven_failover::view::primary;
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::{points_to, primary};
+use bloodraven_group::{durability, fitness};
 use bloodraven_ports::{Authority, Ports, RoleLock, ServerAddress};
+use bloodraven_reconcile::repair::reclone;
 use bloodraven_types::fact::PromotionReach;
 use bloodraven_types::{Fact, Group, GroupKey, Phase, RunRef, SiteSpec};
 use futures::future::{BoxFuture, Either, join_all, select};

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids::executed_or_received;
-use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, PromotionBinding, TargetState};
-use bloodraven_failover::checks::{SitePair, promotion_writes};
-use bloodraven_failover::ownership::claim::NotLive;
+use bloodraven_failover::checks::judge::{self, GateRefusal, PromotionBinding, TargetState};
+use bloodraven_failover::checks::promotion_writes;
+use bloodraven_group::ownership::claim::NotLive;
+use bloodraven_group::run::sites::SitePair;
+use bloodraven_group::view::gtids::executed_or_received;
+use bloodraven_group::view::probe_results::{self, ProbeResults};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
@@ -204,7 +206,7 @@ impl<P: Ports> Promotion<'_, P> {
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
         if self.reached == PromotionReach::MayBeWritable && !self.sent && reason == Reason::TargetChanged {
-            let peers = judge::classify_peers(group, &[&command.source, &command.target], answers);
+            let peers = probe_results::classify_peers(group, &[&command.source, &command.target], answers);
             let intact = answers.get(&command.source).is_some_and(|answer| {
                 answer.as_ref().is_ok_and(|source| {
                     let executed = source.gtid_executed.parse::<GtidSet>();

@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::checks::{emergency_gate, judge};
-use bloodraven_failover::emergency;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::view::gtids::retrieved_gtid_set;
+use bloodraven_group::view::probe_results;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, Locked, Ports, ServerObservation,
@@ -198,7 +199,7 @@ impl<P: Ports> Promotion<'_, P> {
             server: Some(target.clone()),
             ..MakeWritable::default()
         };
-        let gate = |group: &_, target: &ServerObservation, answers: &judge::ProbeResults| {
+        let gate = |group: &_, target: &ServerObservation, answers: &probe_results::ProbeResults| {
             // Once the target is writable, the history continues there, whatever a fenced site has. Only a second writer matters.
             let mut answers = answers.clone();
             answers
@@ -230,7 +231,7 @@ impl<P: Ports> Promotion<'_, P> {
         let Ok(group) = self.ctx.store.get(&self.given.about.group).await else {
             return Err(StepError::Retry("cannot read the claim".to_owned()));
         };
-        emergency::check_claimed(&group, &self.given.about)?;
+        claim::check_claimed_emergency(&group, &self.given.about)?;
         if self.cancel.is_set() {
             return Err(Refused::Cancelled.into());
         }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::ProbeError;
-use bloodraven_failover::replica::changes;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::view::probe_results::ProbeError;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, Locked, Ports, ServerObservation};
+use bloodraven_reconcile::replica::changes;
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
 use bloodraven_types::text::counted;
@@ -58,8 +59,7 @@ pub async fn restore_target<P: Ports>(
         };
         tracing::warn!(run = %given.about.run_id, detail, "target not restored yet; retrying");
         // The target gets half of the rollback's time, because the unfence needs the rest.
-        let is_out_of_time =
-            given.command.deadline.since(ctx.clock.now()) < bloodraven_failover::deadlines::ROLLBACK_TIMEOUT / 2;
+        let is_out_of_time = given.command.deadline.since(ctx.clock.now()) < deadlines::ROLLBACK_TIMEOUT / 2;
         if is_out_of_time {
             return Ok(not_restored(read_only, detail));
         }

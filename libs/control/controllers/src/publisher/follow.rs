@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::status::roles;
+use bloodraven_health::status::roles;
 use bloodraven_ports::{Clock, GroupStore, NodeTaints, Publication, PublicationError};
 use bloodraven_types::{Group, SiteState};
 use tokio::sync::watch;

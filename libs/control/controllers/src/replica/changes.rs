@@ -1,7 +1,7 @@
 //! Sends the statements of planned changes.
 
-use bloodraven_failover::replica::{Change, Endpoint};
 use bloodraven_ports::{DatabaseError, DatabaseSession, Locked, ReplicationSource};
+use bloodraven_reconcile::replica::{Change, Endpoint};
 
 /// Makes the changes in order, and stops at the first error.
 pub(crate) async fn apply(server: &mut Locked<impl DatabaseSession>, changes: &[Change]) -> Result<(), DatabaseError> {

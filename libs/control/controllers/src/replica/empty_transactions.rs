@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::durability;
+use bloodraven_group::durability;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;

@@ -1,7 +1,7 @@
 //! Confirms a pass's mandate, and writes the status under it.
 
-use bloodraven_failover::replica::{Desired, RecordChange};
 use bloodraven_ports::{Authority, DatabaseError, GroupStore, Ports, StoreError};
+use bloodraven_reconcile::replica::{Desired, RecordChange};
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 
 use crate::common::step_context::StepContext;

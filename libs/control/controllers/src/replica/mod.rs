@@ -6,11 +6,11 @@ mod mandate;
 mod pass;
 mod reads;
 
-use bloodraven_failover::replica::{
+use bloodraven_ports::{GroupStore, Ports};
+use bloodraven_reconcile::replica::{
     self, Acknowledger, Commits, Convergence, ConvergenceResult, Desired, FencedSource, Follow, Mandate,
 };
-use bloodraven_failover::standby::record::Followed;
-use bloodraven_ports::{GroupStore, Ports};
+use bloodraven_reconcile::standby::record::Followed;
 use bloodraven_types::enums::ConvergenceReason;
 use bloodraven_types::{Group, RunRef, SiteSpec};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::replica::{Action, Change, Desired, Evidence, Locking, Notice, Plan, Then};
 use bloodraven_ports::{Authority, Clock, DatabaseError, DatabaseSession, Ports, RoleLock, ServerAddress};
+use bloodraven_reconcile::replica::{Action, Change, Desired, Evidence, Locking, Notice, Plan, Then};
 use bloodraven_types::SiteSpec;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::channel_tls;
-use bloodraven_failover::durability;
-use bloodraven_failover::replica::comparison::{Comparison, Verdict};
-use bloodraven_failover::replica::{ConvergenceResult, Member, Read, SourceState};
-use bloodraven_failover::standby;
-use bloodraven_failover::view::ServerView;
+use bloodraven_group::view::ServerView;
+use bloodraven_group::{durability, standby};
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation, SourceRead,
 };
+use bloodraven_reconcile::replica::comparison::{Comparison, Verdict};
+use bloodraven_reconcile::replica::{ConvergenceResult, Member, Read, SourceState};
 use bloodraven_types::{Group, LeaseState, SiteName, WriteLease};
 use futures::future::join_all;
 

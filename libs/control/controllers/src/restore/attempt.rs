@@ -1,7 +1,7 @@
 //! What a restore needs from the process that runs it.
 
-use bloodraven_failover::restore::record::Refusal;
 use bloodraven_ports::{DatabaseError, Ports};
+use bloodraven_reconcile::restore::record::Refusal;
 use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteSpec};
 
 use super::error::Result;

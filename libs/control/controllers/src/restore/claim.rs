@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::hold::{self, HoldWatch};
-use bloodraven_failover::restore::record::{self, Refusal};
+use bloodraven_group::ownership::hold::{self, HoldWatch};
 use bloodraven_ports::{Authority, Clock as _, GroupStore as _};
+use bloodraven_reconcile::restore::record::{self, Refusal};
 use bloodraven_types::Group;
 use bloodraven_types::hold::StandingHold;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness;
-use bloodraven_failover::replica::Change;
-use bloodraven_failover::restore::{self, record};
+use bloodraven_group::{fitness, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock as _, DatabaseError, DatabaseSession as _, OutsideDonor};
+use bloodraven_reconcile::replica::Change;
+use bloodraven_reconcile::restore::record;
 use bloodraven_types::{Group, SiteName, SiteSpec};
 
 use super::attempt::Attempt;

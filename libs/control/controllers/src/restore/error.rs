@@ -1,8 +1,8 @@
 //! Why an attempt at a restore failed.
 
-use bloodraven_failover::fitness;
-use bloodraven_failover::restore::record::Refusal;
+use bloodraven_group::fitness;
 use bloodraven_ports::{DatabaseError, StoreError};
+use bloodraven_reconcile::restore::record::Refusal;
 use bloodraven_types::{Group, SiteName, plugin};
 
 pub(super) type Result<T, E = RestoreError> = std::result::Result<T, E>;

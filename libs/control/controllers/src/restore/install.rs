@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::durability;
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::repair::reclone;
-use bloodraven_failover::restore::{self, deferred, record};
-use bloodraven_failover::standby;
-use bloodraven_failover::view::{primary, recorded};
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::restore::{self, deferred};
+use bloodraven_group::view::{primary, recorded};
+use bloodraven_group::{durability, site_data, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
+use bloodraven_reconcile::restore::record;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::reclone::GIVEN_UP;
@@ -107,7 +106,7 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
     async fn replace_data(&self) -> Result<()> {
         let Self { attempt, backup, .. } = *self;
         attempt.begin_step("Preflight", "checking the sites and the archive");
-        if reclone::has_discarded_data(backup.transactions()) {
+        if site_data::has_discarded_data(backup.transactions()) {
             return Err(RestoreError::other(
                 "the primary had begun to discard its data at that point; restore to an earlier one",
             ));

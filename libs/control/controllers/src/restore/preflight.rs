@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::repair::reclone::check_recipient;
-use bloodraven_failover::restore::{self, record};
-use bloodraven_failover::view::primary;
+use bloodraven_group::restore;
+use bloodraven_group::view::primary;
 use bloodraven_ports::{Clock as _, DatabaseSession as _};
+use bloodraven_reconcile::repair::reclone::check_recipient;
+use bloodraven_reconcile::restore::record;
 use bloodraven_types::{Group, SiteName};
 
 use super::attempt::Attempt;

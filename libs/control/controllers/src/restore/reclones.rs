@@ -1,9 +1,10 @@
 //! Reports the reclones that complete a restore. The topology manager carries them out, with or without this process.
 
-use bloodraven_failover::repair::reclone;
-use bloodraven_failover::restore::{deferred, record};
-use bloodraven_failover::view::primary;
+use bloodraven_group::restore::deferred;
+use bloodraven_group::view::primary;
 use bloodraven_ports::Clock as _;
+use bloodraven_reconcile::repair::reclone;
+use bloodraven_reconcile::restore::record;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, SiteName};
 

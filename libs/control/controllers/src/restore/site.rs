@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::health::topology::describe_duplicate_uuid;
-use bloodraven_failover::replica::changes;
-use bloodraven_failover::restore::record;
-use bloodraven_failover::view::ServerView;
+use bloodraven_group::view::ServerView;
+use bloodraven_health::topology::describe_duplicate_uuid;
 use bloodraven_ports::{
     BlockerKind, Clock as _, DatabaseError, DatabaseSession as _, KillScope, Locked, ServerAddress,
 };
+use bloodraven_reconcile::replica::changes;
+use bloodraven_reconcile::restore::record;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
 use bloodraven_types::{Group, SiteName, SiteSpec};

@@ -10,16 +10,15 @@ mod work;
 
 use std::sync::Arc;
 
-use bloodraven_failover::lease::PromiseRecord;
-use bloodraven_failover::lease::holder::SERVER_PROBE_INTERVAL;
-use bloodraven_failover::lease::sidecar::{Event, Notice, PersistedState, Sidecar, SiteSettings, Work};
+use bloodraven_lease::PromiseRecord;
+use bloodraven_lease::holder::SERVER_PROBE_INTERVAL;
+use bloodraven_lease::sidecar::{Event, Notice, PersistedState, Sidecar, SiteSettings, Work};
 use bloodraven_ports::Clock;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest};
 use bloodraven_types::{MonotonicTime, SiteName, Timestamp};
 use futures::channel::oneshot;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use futures::{FutureExt, select_biased};
-
 pub use settings::{GroupSource, follow_settings};
 use wall_clock::WallClockWatch;
 pub use work::{PendingReply, RunningWork, SidecarContext, StateStore};

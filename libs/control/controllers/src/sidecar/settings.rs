@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::SiteSettings;
+use bloodraven_lease::sidecar::SiteSettings;
 use bloodraven_ports::{Clock, GroupStore, StoreError};
 use bloodraven_types::{Group, GroupKey, ResourceVersion, SiteName};
 use futures::stream::{BoxStream, Stream, StreamExt, pending, unfold};

@@ -5,10 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::lease::sidecar::{
-    DryRunError, Event, GuardProbe, SemiSyncProbe, ServerProbe, ServerProbeError, Work,
-};
-use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
+use bloodraven_lease::sidecar::{DryRunError, Event, GuardProbe, SemiSyncProbe, ServerProbe, ServerProbeError, Work};
+use bloodraven_lease::{Input, PeerAnswer, PromiseRecord};
 use bloodraven_ports::{Clock, LeaseError, LeaseStore, LocalDatabase, LocalError, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::SidecarAnswer;

@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::Verdict;
 use bloodraven_failover::emergency::{Input, step};
+use bloodraven_group::run::step::Verdict;
 use bloodraven_ports::{Bus, Clock, GroupStore};
 use bloodraven_types::{Fact, Group, GroupKey, RunRef};
 

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::absence::ManagerLiveness;
-use bloodraven_failover::{Input, emergency, needs_ticks};
+use bloodraven_failover::{emergency, needs_ticks};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::step::Input;
 use bloodraven_ports::{Actor, Bus, Clock, GroupStore, PresenceReply};
 use bloodraven_types::{EmergencyFailover, Fact, Group, GroupKey, Phase, RunRef};
 use futures::future::{BoxFuture, Fuse, FusedFuture};

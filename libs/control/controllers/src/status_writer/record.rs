@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::planned::spare_ackers;
-use bloodraven_failover::{Effect, Write, commands, emergency};
+use bloodraven_failover::{commands, emergency};
+use bloodraven_group::run::spare_ackers;
+use bloodraven_group::run::step::{Effect, Write};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;
 use bloodraven_types::{Group, GroupKey, RunRef};

@@ -13,21 +13,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claimant::{self, ClaimWatch};
-use bloodraven_failover::ownership::hold::{HoldWatch, is_revoked};
 use bloodraven_failover::planned::absence::{ManagerLiveness, handle_manager_liveness};
-use bloodraven_failover::planned::{self, PromotionStage, promotion_stage};
-use bloodraven_failover::status::summary;
-use bloodraven_failover::{
-    Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, needs_ticks, step,
-};
+use bloodraven_failover::{commands, needs_holds, needs_ticks, planned, step};
+use bloodraven_group::ownership::claimant::{self, ClaimWatch};
+use bloodraven_group::ownership::hold::{HoldWatch, is_revoked};
+use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
+use bloodraven_group::run::step::{Effect, IllegalInput, Input, LogLine, Step, Verdict, Write};
+use bloodraven_health::status::summary;
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::{
     EventReason, Fact, Group, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation,
 };
-use futures::future::BoxFuture;
-
 use durability::ReportState;
+use futures::future::BoxFuture;
 pub use prefetch::PendingFacts;
 use prefetch::Prefetched;
 

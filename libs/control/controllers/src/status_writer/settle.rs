@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::Write;
+use bloodraven_group::run::step::Write;
 use bloodraven_ports::{Clock, GroupStore, StoreError};
 use bloodraven_types::group::HELD_CONDITION;
 use bloodraven_types::{Group, GroupStatus, PlannedFailover, Revision, RunId, Timestamp, annotation};

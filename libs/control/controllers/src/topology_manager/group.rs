@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_health::detection::PrimaryState;
 use bloodraven_ports::{Bus, Ports, Sidecars};
 use bloodraven_types::Group;
 use futures::FutureExt;

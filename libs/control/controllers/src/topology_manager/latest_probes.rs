@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_health::detection::PrimaryState;
 use bloodraven_ports::{Clock, LeaseChange};
 use bloodraven_types::{GroupKey, MonotonicTime, ResourceVersion, SiteName};
 use futures::{Stream, StreamExt};

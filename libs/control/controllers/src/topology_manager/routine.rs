@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_health::detection::PrimaryState;
 use bloodraven_ports::{Channel, ServerObservation};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, GroupSpec, SiteName};

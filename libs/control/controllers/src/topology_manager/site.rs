@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::AccountProblems;
-use bloodraven_failover::fitness::Inspection;
-use bloodraven_failover::fitness::tables::ComparedTables;
-use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_failover::replica::ConvergenceResult;
+use bloodraven_health::detection::ProbeOutcome;
+use bloodraven_health::fitness::Inspection;
+use bloodraven_health::fitness::tables::ComparedTables;
 use bloodraven_ports::{Clock, Ports};
+use bloodraven_reconcile::replica::ConvergenceResult;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, SiteName, Timestamp};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::LogLine;
-use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_group::ownership::claim::{Claim, holder};
+use bloodraven_group::run::step::LogLine;
 use bloodraven_sim::fixture::{SOURCE, TARGET, run_id};
 use bloodraven_sim::{Event, Kind, World, WorldBuilder};
 use bloodraven_types::group::{Condition, PlannedFailoverHold};

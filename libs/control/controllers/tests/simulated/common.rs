@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::{CancelFlag, ReceivedCommand};
-use bloodraven_failover::Input;
-use bloodraven_failover::ownership::claim::NotLive;
+use bloodraven_group::ownership::claim::NotLive;
+use bloodraven_group::run::step::Input;
 use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::{Application, Link, Server};

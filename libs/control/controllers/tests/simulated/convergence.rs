@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bloodraven_controllers::publisher::publish::reconcile_dns_record;
 use bloodraven_controllers::replica::{converge, repoint_replicas};
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::replica::ConvergenceResult;
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_ports::{PublicationError, StaleDecision};
+use bloodraven_reconcile::replica::ConvergenceResult;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::server::{Link, Replica, Server};
 use bloodraven_sim::{Fault, Kind, Plan, Processes, World, WorldBuilder};

@@ -2,8 +2,7 @@
 //! memory.
 
 use bloodraven_controllers::CancelFlag;
-use bloodraven_failover::Input;
-use bloodraven_failover::planned::PromotionFact;
+use bloodraven_group::run::step::{Input, PromotionFact};
 use bloodraven_sim::fixture::{SOURCE, TARGET};
 use bloodraven_sim::processes::{self, CrashAfter};
 use bloodraven_sim::{Kind, World, WorldBuilder};

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claimant::{self, Claimant};
+use bloodraven_group::ownership::claimant::{self, Claimant};
+use bloodraven_group::run::step::Input;
 use bloodraven_ports::GroupStore as _;
 use bloodraven_sim::fixture::TARGET;
 use bloodraven_sim::random::Random;
@@ -187,7 +188,7 @@ fn a_claim_that_is_not_renewed_expires() {
     });
     world
         .run(async {
-            writer.handle_input_uncached(bloodraven_failover::Input::Tick).await;
+            writer.handle_input_uncached(Input::Tick).await;
             writer.expire_claim().await;
             world.time.sleep(Duration::from_secs(11)).await;
             writer.expire_claim().await;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::{Input, LogLine};
+use bloodraven_group::ownership::claim::{Claim, holder};
+use bloodraven_group::run::step::{Input, LogLine};
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::fixture::{SOURCE, TARGET, uuid_of};
 use bloodraven_sim::processes::STATUS_WRITER;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_ports::{Bus, LeaseStore};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::network::Node;

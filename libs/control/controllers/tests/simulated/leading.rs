@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bloodraven_controllers::common::leading::{TermCallbacks, run_leader_election};
 use bloodraven_controllers::common::time::timeout;
-use bloodraven_failover::ownership::leadership::{Candidate, request_timeout};
+use bloodraven_lease::leadership::{Candidate, request_timeout};
 use bloodraven_ports::{Clock, LeaderError, LeaderStore};
 use bloodraven_sim::random::Random;
 use bloodraven_sim::time::VirtualTime;

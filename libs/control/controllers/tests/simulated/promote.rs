@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_controllers::ReceivedCommand;
-use bloodraven_failover::status::history;
+use bloodraven_group::history;
 use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::{Replica, Server, Transaction};
 use bloodraven_sim::{Applied, Fault, FaultPoint, Kind, World};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::replica::converge;
 use bloodraven_controllers::topology_manager::repair::reclone::{RecloneProgress, advance, begin};
-use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_group::ownership::claim::{Claim, holder};
+use bloodraven_group::site_data;
 use bloodraven_ports::{DatabaseSession as _, ServerAddress};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, World, WorldBuilder};
@@ -98,9 +99,7 @@ fn a_site_is_marked_before_its_gtids_are_reserved() {
     let discarded = executed(&world, PEER).subtract(&executed(&world, SOURCE));
     begin_reclone(&world);
     step(&world);
-    assert!(bloodraven_failover::repair::reclone::has_discarded_data(&executed(
-        &world, PEER
-    )));
+    assert!(site_data::has_discarded_data(&executed(&world, PEER)));
     assert!(world.state().server(PEER).unwrap().super_read_only);
     assert!(!executed(&world, SOURCE).contains(&discarded));
     assert_eq!(run_to_completion(&world).phase, ReclonePhase::Succeeded);

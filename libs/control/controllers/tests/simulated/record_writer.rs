@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_controllers::ReceivedCommand;
 use bloodraven_controllers::status_writer::record_writer::{InputResult, PendingFacts};
-use bloodraven_failover::Input;
+use bloodraven_group::run::step::Input;
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::fixture::{SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::{Event, Fault, FaultPoint, Journal, Kind, World, WorldBuilder, Writer};

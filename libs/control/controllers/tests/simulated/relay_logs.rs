@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_controllers::replica::converge;
-use bloodraven_failover::fitness::code;
+use bloodraven_group::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address};
 use bloodraven_sim::server::Replica;
 use bloodraven_sim::{Kind, World, WorldBuilder};

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bloodraven_controllers::topology_manager::repair::{
     Blocked, FenceResult, fence_foreign, fence_second_writer, reassert,
 };
-use bloodraven_failover::Input;
-use bloodraven_failover::lease::change;
-use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::ownership::claimant::{ClaimRefusal, ClaimWatch, take};
-use bloodraven_failover::repair::reassert::ReassertObstacle;
-use bloodraven_failover::repair::{IdentifiedPrimary, KeepReason, Resolution};
+use bloodraven_group::ownership::claim::{Claim, holder};
+use bloodraven_group::ownership::claimant::{ClaimRefusal, ClaimWatch, take};
+use bloodraven_group::run::step::Input;
+use bloodraven_lease::change;
 use bloodraven_ports::LeaseStore as _;
+use bloodraven_reconcile::repair::reassert::ReassertObstacle;
+use bloodraven_reconcile::repair::{IdentifiedPrimary, KeepReason, Resolution};
 use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::processes::CrashAfter;
 use bloodraven_sim::server::{Link, Server};

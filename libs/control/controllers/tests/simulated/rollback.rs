@@ -1,17 +1,16 @@
 //! The rollback, decision by decision: restore the target, then make the source writable or report why not.
 
-use bloodraven_failover::Input;
-use bloodraven_failover::planned::{CatchUpFact, FenceFact, PromotionFact};
+use bloodraven_group::run::step::{CatchUpFact, FenceFact, Input, PromotionFact};
 use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::{Replica, Server};
 use bloodraven_sim::{Fault, Kind, World};
-use bloodraven_types::Outcome::{ManualRecoveryRequired, RolledBack, SourceLeftFenced};
+use bloodraven_types::Outcome::{self, ManualRecoveryRequired, RolledBack, SourceLeftFenced};
 use bloodraven_types::Reason::{
     self, AuthorityChanged, DivergentTarget, ExecuteFailed, ForeignWritable, LagTimeout, PeerUnreadable,
     PromotionAborted, SourceLost, SourceUnfenced, TargetChanged, TargetLost, TargetNotPromotable,
 };
 use bloodraven_types::fact::{PromotionFailed, PromotionReach, StepFailed};
-use bloodraven_types::{Outcome, Phase, SiteName, Warning};
+use bloodraven_types::{Phase, SiteName, Warning};
 
 use crate::common::{
     InjectFault, assert_took, commit_on_target, make_source_writable, make_unresponsive, replace_source,

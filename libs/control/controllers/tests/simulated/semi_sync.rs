@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use bloodraven_controllers::replica::{PassError, converge, reconcile_semi_sync};
-use bloodraven_failover::fitness::code;
+use bloodraven_group::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::{Fault, FaultPoint, Kind, World, WorldBuilder};

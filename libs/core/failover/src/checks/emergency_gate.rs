@@ -1,5 +1,8 @@
 //! The gate of an emergency failover: the last check before its target is made writable.
 
+use bloodraven_group::view::gtids::executed_or_received;
+use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::{fitness, site_data};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::EmergencyWaitReason;
@@ -7,10 +10,8 @@ use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
-use crate::checks::gtids::executed_or_received;
-use crate::checks::judge::{self, ProbeResults};
-use crate::repair::reclone;
-use crate::{emergency, fitness};
+use crate::checks::judge;
+use crate::emergency;
 
 /// Checks that the target is still a candidate, and that every site that responds is read-only and has no more
 /// transactions than the survey found. `left_behind` are those that the run has decided to do without.
@@ -45,7 +46,7 @@ pub fn check(
             return Err((EmergencyWaitReason::SiteWritable, format!("\"{name}\" is writable")));
         }
         let executed = answer.gtid_executed.parse::<GtidSet>();
-        if executed.is_ok_and(|executed| reclone::has_no_data(group, name, &executed)) {
+        if executed.is_ok_and(|executed| site_data::has_no_data(group, name, &executed)) {
             continue;
         }
         let all = executed_or_received(answer).ok_or_else(|| invalid(name));

@@ -5,20 +5,19 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_group::fitness::annotations::pause_advice;
+use bloodraven_group::fitness::must_respond;
+use bloodraven_group::run::sites::SitePair;
+use bloodraven_group::view::gtids;
+use bloodraven_group::view::probe_results::{
+    Peers, ProbeResults, classify_peers, find_unresponsive_readers, observation_of,
+};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::{Granted, Waiting};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
-
-use crate::checks::SitePair;
-use crate::checks::gtids;
-use crate::checks::probe_results::{find_unresponsive_readers, observation_of};
-use crate::fitness::annotations::pause_advice;
-use crate::fitness::must_respond;
-
-pub use crate::checks::probe_results::{Peers, ProbeError, ProbeResult, ProbeResults, classify_peers};
 
 /// The result of the admission probes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bloodraven_group::names::format_name_list;
+use bloodraven_group::run::sites::SitePair;
+use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{Check, Severity};
 use bloodraven_types::fact::{Granted, Waiting};
@@ -15,10 +18,7 @@ use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName, WaitReason, Warning};
 
-use crate::checks::SitePair;
 use crate::checks::channel_tls;
-use crate::checks::judge::ProbeResults;
-use crate::names::format_name_list;
 
 /// The age in seconds from which an open transaction is reported.
 const LONG_TRANSACTION_SECONDS: u64 = 1;

@@ -4,11 +4,12 @@
 //! automation hold would leave the group without a writer in a state that the run explains. The run therefore ends
 //! `PromotedUnconfirmed`, and a re-assert or an emergency failover continues with the target's history.
 
+use bloodraven_group::view::gtids::executed_or_received;
+use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 
-use crate::checks::gtids::executed_or_received;
-use crate::checks::judge::{ProbeResults, PromotionBinding};
+use crate::checks::judge::PromotionBinding;
 
 /// Describes the target's own transactions beyond the fenced set, on the target or on one of the `others`. `None` if there
 /// are none, or if the promotion does not explain them.

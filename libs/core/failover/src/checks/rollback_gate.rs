@@ -1,14 +1,13 @@
 //! The gate of a rollback: the last check before the source is made writable again. Only the run's own fence is ever
 //! lifted.
 
+use bloodraven_group::view::gtids::executed_or_received;
+use bloodraven_group::view::probe_results::{self, ProbeResults};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, SiteName};
-
-use crate::checks::gtids::executed_or_received;
-use crate::checks::judge::{self, ProbeResults};
 
 /// Why no unfence is sent.
 #[derive(Clone, Debug)]
@@ -49,7 +48,7 @@ pub fn check(
             let sites = vec![command.source.clone(), command.target.clone()];
             return failed(UnfenceObstacle::BothWritable, detail, sites);
         }
-        let others = judge::classify_peers(group, &[&command.source], answers).writable;
+        let others = probe_results::classify_peers(group, &[&command.source], answers).writable;
         return Err(NoUnfence::AlreadyWritable(
             unfenced(command, source, true, answers),
             others,
@@ -62,7 +61,7 @@ pub fn check(
     } else {
         &[&command.source]
     };
-    let writable = judge::classify_peers(group, except, answers).writable;
+    let writable = probe_results::classify_peers(group, except, answers).writable;
     if let Some(site) = writable.first() {
         let detail = format!("site \"{site}\" is writable, so the source stays fenced");
         return failed(UnfenceObstacle::ForeignWritable, detail, writable);

@@ -3,14 +3,14 @@
 
 use std::cmp::Reverse;
 
+use bloodraven_group::fitness::{self, obstacle_to_promotion};
+use bloodraven_group::lineage::{History, SiteData};
+use bloodraven_group::view::recorded;
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, kubectl, plugin};
 
-use super::assessment::{Assessment, Survey, obstacle_to_promotion};
+use super::assessment::{Assessment, Survey};
 use super::plan::Plan;
-use crate::fitness;
-use crate::lineage::{History, SiteData};
-use crate::view::recorded;
 
 /// The ways to end the wait, with the one that loses least first.
 pub(super) fn suggest_way_out(survey: &Survey<'_>) -> String {

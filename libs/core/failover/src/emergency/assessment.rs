@@ -1,17 +1,15 @@
 //! Assesses each surveyed site: its transactions, its standing in the group's history, the transactions that earlier
 //! surveys saw it receive, and why it cannot be promoted.
 
+use bloodraven_group::fitness::{self, can_be_overridden, obstacle_to_promotion};
+use bloodraven_group::lineage::{self, Defect, History, SiteData, Standing};
+use bloodraven_group::{durability, site_data};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
-use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
-
-use crate::durability;
-use crate::fitness::{self, code};
-use crate::lineage::{self, Defect, History, SiteData, Standing};
-use crate::repair::reclone;
 
 /// The longest GTID set that the status includes, in bytes. A longer set is reported by its count only (report B07).
 pub(super) const MAX_GTID_SET_BYTES: usize = 16 * 1024;
@@ -42,30 +40,6 @@ pub(super) struct Assessment<'a> {
     pub(super) is_only_missing_data: bool,
     /// The problems found in the site's settings, merged with those recorded in the status.
     pub(super) problems: Vec<SiteProblem>,
-}
-
-/// The problem that keeps an emergency failover from promoting a site. The promoter starts a stopped event scheduler,
-/// and resets a channel that it could not have moved.
-pub fn obstacle_to_promotion(problems: &[SiteProblem]) -> Option<&SiteProblem> {
-    let is_repaired =
-        |problem: &SiteProblem| [code::EVENT_SCHEDULER_OFF, code::UNSUPPORTED_CHANNEL].contains(&problem.code.as_str());
-    let obstacles = problems
-        .iter()
-        .filter(|problem| problem.prevents(SiteJob::Target) && !is_repaired(problem));
-    obstacles.min_by_key(|problem| can_be_overridden(problem))
-}
-
-/// An administrator may accept missing data, but not a primary without a guard. A pause or an `UNTIL` condition must be
-/// removed first.
-fn can_be_overridden(problem: &SiteProblem) -> bool {
-    ![
-        code::GUARD_NOT_RUNNING,
-        code::LEASE_NOT_KEPT,
-        code::SEMI_SYNC_PLUGIN_MISSING,
-        code::PAUSED,
-        code::UNTIL_CONDITION,
-    ]
-    .contains(&problem.code.as_str())
 }
 
 impl Assessment<'_> {
@@ -284,7 +258,7 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
     };
     let [purged, harmless] = [&site.purged, &site.harmless_gtid].map(|set| set.as_deref().unwrap_or_default());
     match [executed.as_str(), received, purged, harmless].map(str::parse::<GtidSet>) {
-        [Ok(executed), ..] if reclone::has_no_data(group, &site.site, &executed) => {
+        [Ok(executed), ..] if site_data::has_no_data(group, &site.site, &executed) => {
             assessment.reason = Some(Unpromotable::Recloning);
         }
         [Ok(executed), Ok(received), Ok(purged), Ok(harmless)] => {

@@ -7,6 +7,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use bloodraven_group::view::recorded::{self, count_transactions};
+use bloodraven_group::{durability, history};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidateStatus, EmergencyFailover, EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason, Unpromotable};
@@ -16,9 +18,6 @@ use super::advice::suggest_way_out;
 use super::assessment::{Assessment, MAX_GTID_SET_BYTES, Survey, describe_transactions, union};
 use super::known;
 use super::plan::Plan;
-use crate::durability;
-use crate::repair::reclone::count_transactions;
-use crate::status::history;
 
 /// A site that loses its lease this soon after its promotion will probably lose the lease again.
 const REPEATED_LOSS_WINDOW: Duration = Duration::from_secs(60);
@@ -430,7 +429,7 @@ fn candidate_status(
         },
         detail: assessment.detail.clone(),
         unapplied_gtid: assessment.remembered.to_text(),
-        source_delay_seconds: crate::repair::rejoin::delay_before_failover(group, &assessment.site.site)
+        source_delay_seconds: recorded::delay_before_failover(group, &assessment.site.site)
             .or(assessment.site.source_delay_seconds),
     }
 }

@@ -3,7 +3,11 @@
 
 use std::time::Duration;
 
+use bloodraven_group::lineage::History;
+use bloodraven_group::names;
+use bloodraven_group::run::step::{Step, Verdict};
 use bloodraven_gtid::GtidSet;
+use bloodraven_health::status::run_history;
 use bloodraven_types::annotation::{self, EMERGENCY_CHOICE};
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{
@@ -20,9 +24,6 @@ use super::choice::{self, Choice};
 use super::known;
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, write_next_revision};
 use super::survey::undelayed_sites;
-use crate::lineage::History;
-use crate::status::run_history;
-use crate::step::{Step, Verdict};
 
 /// How long a site may stay writable despite the revoked lease before the emergency failover leaves it to split-brain
 /// handling. Its sidecar should fence it within one lease duration, and its guard soon after.
@@ -89,7 +90,7 @@ pub(super) fn handle_drained(
     let sessions: Vec<String> = drained.killed_sessions.iter().map(ToString::to_string).collect();
     let message = format!(
         "killed sessions that blocked the replication applier: {}",
-        crate::names::format_name_list(&sessions)
+        names::format_name_list(&sessions)
     );
     Verdict::Write(add_event(step, EventReason::EmergencyFailoverWaiting, message))
 }

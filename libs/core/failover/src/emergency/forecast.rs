@@ -10,7 +10,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bloodraven_group::durability;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::view::recorded;
 use bloodraven_gtid::GtidSet;
+use bloodraven_health::detection::ProbeOutcome;
+use bloodraven_health::fitness::Tracker;
+use bloodraven_health::status::readiness::{self, not_ready, reason};
+use bloodraven_health::status::summary::ConditionState;
 use bloodraven_types::emergency::{Consent, LeaseSight, PrimaryLost, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
@@ -24,12 +31,6 @@ use super::loss::describe_unlogged_session;
 use super::starting::{new_run, try_take_claim};
 use super::survey::{surveyed_site, undelayed_sites};
 use super::{can_handle_loss, known};
-use crate::durability;
-use crate::fitness::{self, Tracker, code};
-use crate::health::detection::ProbeOutcome;
-use crate::status::readiness::{self, not_ready, reason};
-use crate::status::summary::ConditionState;
-use crate::view::recorded;
 
 /// A receiver or an applier that is no further behind keeps up. Its backlog would not noticeably prolong the outage.
 const MAX_LAG: Duration = Duration::from_secs(5);

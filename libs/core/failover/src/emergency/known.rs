@@ -5,14 +5,14 @@
 //! covers everything it acknowledged only if its server has the start time that the in-sync set records, its receiver has reached a
 //! source, and no transaction that an earlier survey saw there is missing.
 
+use bloodraven_group::durability::{self, Quorum};
+use bloodraven_group::fitness;
+use bloodraven_group::run::follow_up;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, Surveyed};
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::assessment::{Assessment, Survey, describe_transactions, union};
-use crate::durability::{self, Quorum};
-use crate::fitness;
-use crate::planned::follow_up;
 
 const SHUT_DOWN: &str = "the primary was shut down without a fence, which confirms waiting commits, and no acknowledger is known to have its last one";
 

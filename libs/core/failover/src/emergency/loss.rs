@@ -1,5 +1,8 @@
 //! Reports the data that an emergency failover lost.
 
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::lineage::{History, shows_different_data};
+use bloodraven_group::view::recorded::count_transactions;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidatePromoted, EmergencyFailover};
 use bloodraven_types::fitness::SiteJob;
@@ -7,9 +10,6 @@ use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::known;
-use crate::fitness::{self, code};
-use crate::lineage::{History, shows_different_data};
-use crate::repair::reclone::count_transactions;
 
 /// The text for an Event about a new primary that may lack rows although it has all GTIDs.
 pub(super) fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<String> {

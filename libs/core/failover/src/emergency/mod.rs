@@ -24,21 +24,18 @@ mod revoking;
 mod starting;
 mod survey;
 
+pub use assessment::errant_transactions;
+use bloodraven_group::ownership::claim::has_claim;
+use bloodraven_group::run::step::Verdict;
+use bloodraven_group::view::primary::is_replaced_automatically;
+use bloodraven_group::{restore, standby};
+use bloodraven_health::status::outage;
+use bloodraven_health::status::run_history::{emergency_summary, with_history};
+use bloodraven_health::status::summary::with_summary;
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{EmergencyFailover, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
-use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
-
-use self::record::{end_run, illegal_input};
-use crate::restore;
-use crate::standby;
-use crate::status::outage;
-use crate::status::run_history::{emergency_summary, with_history};
-use crate::status::summary::with_summary;
-use crate::step::Verdict;
-
-pub use crate::ownership::claim::{check_claimed_emergency as check_claimed, has_claim};
-pub use assessment::{errant_transactions, obstacle_to_promotion};
+use bloodraven_types::{Group, RunId, SiteName, Timestamp};
 pub use choice::{Choice, Selection, choose_target, describe_unpromotable, was_just_promoted};
 pub use choosing::{alternative_candidates, chosen_site};
 pub use known::{has_errant_transactions, waits_for_shutdown};
@@ -46,6 +43,8 @@ pub use record::{IllegalInput, Input};
 pub use revoking::are_peers_confirmed_stopped;
 pub use starting::missing_lease_wait;
 pub use survey::surveyed_site;
+
+use self::record::{end_run, illegal_input};
 
 /// Decides how `input` changes `group` at `now`.
 ///
@@ -210,12 +209,7 @@ fn has_ended(group: &Group, run_id: RunId) -> bool {
 /// Whether an emergency failover can handle this loss. With the write lease disabled, nothing can prove that the former
 /// primary has stopped, so an administrator must act unless the group has opted out of the proof.
 pub fn can_handle_loss(group: &Group, lost: &PrimaryLost) -> bool {
-    lost.lease != LeaseSight::None || is_automatic(group)
-}
-
-/// Whether the group has a write lease, or has opted out of its proof.
-pub(crate) fn is_automatic(group: &Group) -> bool {
-    group.spec.write_lease.enabled || group.annotation(annotation::EMERGENCY_WITHOUT_LEASE) == Some("true")
+    lost.lease != LeaseSight::None || is_replaced_automatically(group)
 }
 
 /// Whether a loss must be reported. It is not reported while an emergency failover is handling it, but is again if the

@@ -1,6 +1,9 @@
 //! Plans the promotion of one candidate: the transactions that it would have, where it fetches them, and the reason
 //! why that would not be safe.
 
+use bloodraven_group::durability;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::lineage::{Defect, Standing};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::SiteName;
 use bloodraven_types::fitness::SiteJob;
@@ -9,9 +12,6 @@ use bloodraven_types::text::counted;
 use super::assessment::{Assessment, Survey, describe_transactions};
 use super::known;
 use super::loss::{awaited_primary, describe_unlogged_changes, describe_unlogged_session};
-use crate::durability;
-use crate::fitness::{self, code};
-use crate::lineage::{Defect, Standing};
 use crate::planned::termination::RETURN_TIMEOUT;
 
 /// The promotion of one candidate.

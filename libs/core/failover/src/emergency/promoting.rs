@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use bloodraven_group::lineage::{self, History};
+use bloodraven_group::run::step::{Effect, Verdict, Write};
+use bloodraven_group::{durability, history, tail};
+use bloodraven_health::status::{roles, run_history};
 use bloodraven_types::command::{Command, PublishAuthority};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, PrimaryLost, PromoteCandidate,
@@ -16,11 +20,6 @@ use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warni
 use super::choosing::survey_again;
 use super::loss::{describe_hidden_loss, loss_window_seconds, record_loss};
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, release_claim, write_next_revision};
-use crate::durability;
-use crate::lineage::{self, History};
-use crate::repair::tail;
-use crate::status::{history, roles, run_history};
-use crate::step::{Effect, Verdict, Write};
 
 /// How long publication may take before the run completes without it. The level-triggered publisher keeps trying.
 const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(15);

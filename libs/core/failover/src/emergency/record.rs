@@ -1,5 +1,7 @@
 //! The record of an emergency failover: its inputs, and the status writes that advance, pause and complete it.
 
+use bloodraven_group::ownership::claim::has_claim;
+use bloodraven_group::run::step::{Effect, Step, Verdict, Write};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyResult, EmergencyWaiting, LeaseRevoked,
     PrimaryBack, PrimaryLost, RelayDrained, RelayNotDrained, Surveyed, WriterStopped,
@@ -8,9 +10,6 @@ use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase, EmergencyWaitRea
 use bloodraven_types::fact::{Fact, Published};
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::{EventReason, Group, RunId, Timestamp, Warning};
-
-use crate::ownership::claim::has_claim;
-use crate::step::{Effect, Step, Verdict, Write};
 
 /// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! The `Revoking` and `WaitingForLease` phases: from taking the claim to the proof that the former primary has stopped.
 
+use bloodraven_group::run::step::Verdict;
 use bloodraven_types::annotation::EMERGENCY_CONFIRM_STOPPED;
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{
@@ -9,7 +10,6 @@ use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, Timestamp};
 
 use super::record::{clear_wait, record_wait as wait_on, write_next_revision};
-use crate::step::Verdict;
 
 pub(super) fn end_lease_command(run: &EmergencyFailover) -> Command {
     Command::EndLease(EndLease {

@@ -1,5 +1,10 @@
 //! The start of an emergency failover: the conditions that block it, and the write that takes the claim.
 
+use bloodraven_cache_topology::upgrade::upgraded_site;
+use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
+use bloodraven_group::ownership::forgotten;
+use bloodraven_group::run::step::{Step, Verdict, Write};
+use bloodraven_group::{durability, history};
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimKind, GroupStatus};
@@ -7,12 +12,6 @@ use bloodraven_types::{Epoch, EventReason, Group, Revision, RunId, SiteName, Tim
 
 use super::advice::suggest_from_status;
 use super::record::{add_event, clear_wait, record_wait};
-use crate::cache_topology::upgrade::upgraded_site;
-use crate::durability;
-use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
-use crate::ownership::forgotten;
-use crate::status::history;
-use crate::step::{Step, Verdict, Write};
 
 /// Handles the first report of a loss.
 pub(super) fn handle_first_loss(group: &Group, run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Verdict {

@@ -1,13 +1,12 @@
 //! A site's entry in a survey.
 
+use bloodraven_group::durability;
+use bloodraven_group::view::gtids::retrieved_gtid_set;
 use bloodraven_gtid::GtidSet;
+use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_types::SiteName;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::group::SiteSpec;
-
-use crate::checks::gtids::retrieved_gtid_set;
-use crate::durability;
-use crate::health::detection::ProbeOutcome;
 
 /// The entry for one probe. The caller adds the fields that need other queries.
 pub fn surveyed_site(site: &SiteSpec, probe: &ProbeOutcome, consent: Consent) -> SurveyedSite {

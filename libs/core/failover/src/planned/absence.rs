@@ -1,15 +1,15 @@
 //! Handles a topology manager that is unavailable during a run (PF-DUR-09, PF-ADM-12).
 
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
+use bloodraven_group::run::step::{Effect, Step, Verdict, Write};
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::record::{PlannedFailover, Promotion};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, WaitReason};
 
 use super::ending::{self, RunEnd};
-use super::stage::{PromotionStage, promotion_stage};
 use super::{admitting, interruptions};
-use crate::deadlines;
-use crate::ownership::claim;
-use crate::step::{Effect, Step, Verdict, Write};
 
 /// The result of the latest ping of the group's topology manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

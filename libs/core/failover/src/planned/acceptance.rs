@@ -1,14 +1,14 @@
 //! Creates the initial record and settings of a run, and checks the failover cooldown.
 
+use bloodraven_group::run::deadlines::{self, MAX_HOST_CLOCK_SKEW};
+use bloodraven_group::view::work::is_primary_terminating;
+use bloodraven_group::{history, standby};
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Settings};
 use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
 
 use super::refusal::Refusal;
-use super::termination::{is_primary_terminating, limit_cache_wait};
-use crate::deadlines;
-use crate::deadlines::MAX_HOST_CLOCK_SKEW;
-use crate::status::history;
+use super::termination::limit_cache_wait;
 
 /// Creates the initial record of a run, with its id and a snapshot of its settings. The run holds no claim yet.
 pub(super) fn new_run(
@@ -76,7 +76,7 @@ pub(super) fn check_cooldown(group: &Group, now: Timestamp) -> Result<(), Refusa
     };
     let until = last.time.after(group.spec.failover_cooldown.get());
     // Moving the head of a standby interrupts no writes.
-    if now < until && !is_primary_terminating(group) && !crate::standby::is_standby(group) {
+    if now < until && !is_primary_terminating(group) && !standby::is_standby(group) {
         Err(Refusal::Cooldown { until })
     } else {
         Ok(())

@@ -1,5 +1,11 @@
 //! `Admitting`: the run owns nothing and waits for the claim.
 
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
+use bloodraven_group::run::step::{AdmissionFact, Input, Step, Verdict, Write};
+use bloodraven_group::view::primary;
+use bloodraven_group::{history, standby};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::command::{Command, ProbeGrant};
 use bloodraven_types::enums::OnCooldown;
@@ -11,15 +17,8 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp, 
 use super::deferral::Deferral;
 use super::refusal::Refusal;
 use super::request::{self, validate};
-use super::settlement::{Settlement, evaluate_settlement};
 use super::{acceptance, ending};
 use crate::checks::waits;
-use crate::deadlines;
-use crate::ownership::claim;
-use crate::standby;
-use crate::status::history;
-use crate::step::{AdmissionFact, Input, Step, Verdict, Write};
-use crate::view::primary;
 
 /// Only a validated run asks for the claim.
 pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {

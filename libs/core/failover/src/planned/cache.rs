@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use bloodraven_cache_topology as cache_topology;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::step::{CacheFact, Effect, Input, Step, Verdict, Write};
 use bloodraven_types::cache::{CachePromotionResult, CacheSiteRole, DragonflyStatus};
 use bloodraven_types::command::{Command, SyncCache, TakeOverCache};
 use bloodraven_types::enums::OnSyncTimeout;
@@ -14,8 +17,6 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp};
 
 use super::ending::{end_inconsistent, roll_back};
 use super::executing::record_promotion_intent;
-use crate::step::{CacheFact, Effect, Input, Step, Verdict, Write};
-use crate::{cache_topology, deadlines};
 
 pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(settings), Some(dragonfly)) = (&run.source_site, &run.settings.dragonfly, &run.dragonfly)

@@ -1,11 +1,11 @@
 //! Decides whether a planned failover waits for another claim holder or is rejected because of it.
 
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::work;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, Reason, SiteName, WaitReason};
 
 use super::refusal::Refusal;
-use crate::ownership::claim::{self, Claim};
-use crate::repair::reclone;
 
 /// Returns the refusal caused by another actor that owns the sites. Planned runs are handled by the caller.
 pub(super) fn check_other_claimant(group: &Group, target: &SiteName) -> Option<Refusal> {
@@ -22,7 +22,7 @@ pub(super) fn check_other_claimant(group: &Group, target: &SiteName) -> Option<R
 /// Makes the run wait for a reclone. The recloned server restarts at an unpredictable time, and a run probes every
 /// site.
 fn reclone_wait(group: &Group) -> Option<Refusal> {
-    let reclone = reclone::active_reclone(group)?;
+    let reclone = work::active_reclone(group)?;
     Some(Refusal::Wait {
         reason: WaitReason::RecoveryInFlight,
         detail: format!(

@@ -1,5 +1,9 @@
 //! Terminal states: [`end`] writes the terminal record, and the other functions prepare it for each outcome.
 
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::follow_up;
+use bloodraven_group::run::step::{Effect, Input, Step, Verdict, Write};
+use bloodraven_group::{durability, history, lineage};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, Condition, FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold,
@@ -9,12 +13,6 @@ use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
 
 use super::promoting;
-use crate::durability;
-use crate::lineage;
-use crate::ownership::claim;
-use crate::planned::follow_up;
-use crate::status::history;
-use crate::step::{Effect, Input, Step, Verdict, Write};
 
 /// Recovery instructions for a fence that the run must not clear.
 pub(super) const MANUAL_RECOVERY_ADVICE: &str = "check which site is writable; if none is, unfence the site with the most complete \

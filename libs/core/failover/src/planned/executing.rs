@@ -1,5 +1,8 @@
 //! `Fencing`, `Draining` and `WaitingForLag`: from the fence intent until the target has applied the fenced set.
 
+use bloodraven_group::durability;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::step::{CatchUpFact, DrainFact, FenceFact, Step, Verdict};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{AwaitCatchUp, Command, DrainSource, FenceSource};
 use bloodraven_types::fact::{CaughtUp, Drained, Fenced, NamedSession};
@@ -8,9 +11,6 @@ use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, Phase, Reason, ServerUuid, StepState, Timestamp, Warning};
 
 use super::ending::{end_inconsistent, roll_back};
-use crate::deadlines;
-use crate::durability;
-use crate::step::{CatchUpFact, DrainFact, FenceFact, Step, Verdict};
 
 pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(fence)) = (run.source_site.clone(), &run.fence) else {

@@ -1,15 +1,16 @@
 //! A planned failover in a standby. There are no writes to stop, so the whole run is one write that names the new head.
 
+use bloodraven_group::fitness;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::run::step::{Input, Step, Write};
+use bloodraven_group::standby::{self, succession};
+use bloodraven_group::view::recorded;
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::{Group, Outcome, Reason, RunId, Timestamp};
 
 use super::ending::{self, RunEnd};
 use super::refusal::Refusal;
 use super::{acceptance, request};
-use crate::ownership::claim::{self, Claim};
-use crate::step::{Input, Step, Write};
-use crate::view::recorded;
-use crate::{fitness, standby};
 
 /// Checks that the target can be the head now.
 pub(super) fn check(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) -> Result<(), (Reason, String)> {
@@ -34,8 +35,8 @@ pub(super) fn check(group: &Group, request: &PlannedFailoverRequest, now: Timest
         .and_then(recorded::executed)
         .unwrap_or_default();
     let lacks_history =
-        standby::head::own_history(group).is_some_and(|own| !standby::head::has_history(own, target, &executed));
-    let obstacle = standby::head::find_obstacle(group, target)
+        succession::own_history(group).is_some_and(|own| !succession::has_history(own, target, &executed));
+    let obstacle = succession::find_obstacle(group, target)
         .or(lacks_history.then_some("lacks the former primary's last transactions"))
         .or((!is_replicating).then_some("does not replicate"));
     obstacle.map_or(Ok(()), |obstacle| {
@@ -57,7 +58,7 @@ pub(super) fn step(group: &Group, run_id: RunId, request: &PlannedFailoverReques
     };
     let mut step = ending::end_run(group, run, end, now);
     if let Write::Status(status) = &mut step.write {
-        standby::head::record(group, status, &request.target, None, now);
+        succession::record(group, status, &request.target, None, now);
         // That field is the topology manager's.
         status.active_site.clone_from(&group.status.active_site);
     }

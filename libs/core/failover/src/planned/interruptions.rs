@@ -1,14 +1,14 @@
 //! Conditions that end or roll back a run in any phase, before its input is processed: a removed site, a concurrent
 //! failover, or an inconsistent record.
 
+use bloodraven_group::history;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
+use bloodraven_group::run::step::Step;
 use bloodraven_types::record::{PlannedFailover, Rollback};
 use bloodraven_types::{Group, Outcome, Reason, Timestamp};
 
 use super::ending::{self, RunEnd, may_have_written, outcome_without_probe, roll_back};
-use super::stage::{PromotionStage, promotion_stage};
-use crate::ownership::claim;
-use crate::status::history;
-use crate::step::Step;
 
 /// Returns the termination or rollback that the object's state requires, regardless of the input.
 pub(super) fn forced_transition(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {

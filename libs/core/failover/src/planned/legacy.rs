@@ -1,18 +1,13 @@
 //! Handles a `plannedFailover` block written by an older operator. Such a run is refused, never resumed, and causes no
 //! access to any server (PF-DUR-10).
 
+use bloodraven_group::run::legacy_block::outcome;
+use bloodraven_group::run::step::{Effect, Input, Step};
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, Timestamp};
 
 use super::acceptance;
 use super::ending::{self, MANUAL_RECOVERY_ADVICE, RunEnd};
-use crate::step::{Effect, Input, Step};
-
-/// Whether a legacy block describes a run that may still be in progress. A completed block, from any version, does not
-/// prevent a new run and is replaced by it.
-pub fn is_live(group: &Group) -> bool {
-    outcome(group).is_some()
-}
 
 /// Returns the step that ends a legacy run, or `None` if there is no such run or it has already ended.
 pub(super) fn end_legacy_run(group: &Group, now: Timestamp) -> Option<Step> {
@@ -58,22 +53,4 @@ pub(super) fn end_legacy_run(group: &Group, now: Timestamp) -> Option<Step> {
         step.next_input = Some(Input::RemoveRequest { value });
     }
     Some(step)
-}
-
-/// Derives the outcome from the legacy block's phase. Returns `None` if the block has a terminal phase or a result.
-///
-/// An unknown phase is treated as the worst case: the target may be writable.
-fn outcome(group: &Group) -> Option<Outcome> {
-    let block = group.status.legacy_run.as_ref()?;
-    if block.get("result").is_some_and(|result| !result.is_null()) {
-        return None;
-    }
-    match block.get("phase").and_then(|phase| phase.as_str()).unwrap_or_default() {
-        "Succeeded" | "Failed" => None,
-        "Pending" | "Validating" | "Deferred" | "Admitting" => Some(Outcome::NotStarted),
-        "Fencing" | "Draining" | "WaitingForLag" | "WaitingForDragonflySync" | "PromotingDragonfly" | "RollingBack" => {
-            Some(Outcome::SourceLeftFenced)
-        }
-        _ => Some(Outcome::PromotedUnconfirmed),
-    }
 }

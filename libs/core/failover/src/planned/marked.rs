@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::follow_up;
+use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
+use bloodraven_group::run::step::{Effect, LogLine, Step, Write};
 use bloodraven_types::record::{PlannedFailover, RunResult};
 use bloodraven_types::{
     EndedRun, EventReason, Group, Outcome, StepState, TerminalMarker, Timestamp, Warning, annotation,
 };
 
 use super::ending::{self, RunEnd};
-use super::stage::{PromotionStage, promotion_stage};
-use crate::ownership::claim;
-use crate::planned::follow_up;
-use crate::step::{Effect, LogLine, Step, Write};
 
 /// Reads the result of a run from the annotations, if its terminal record could not be written.
 fn read_marked_result(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<EndedRun> {

@@ -9,7 +9,6 @@ mod claimants;
 mod deferral;
 mod ending;
 mod executing;
-pub mod follow_up;
 mod head_move;
 mod interruptions;
 pub mod legacy;
@@ -20,29 +19,24 @@ mod promoting;
 mod refusal;
 mod request;
 mod rollback;
-pub(crate) mod settlement;
-pub mod spare_ackers;
-pub(crate) mod stage;
 pub mod stall;
 pub mod termination;
 pub mod triggers;
 
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::legacy_block;
+use bloodraven_group::run::step::{AdmissionFact, Effect, IllegalInput, Input, Step, Verdict, Write, illegal_input};
+use bloodraven_health::status::outage;
+use bloodraven_health::status::run_history::with_history;
+use bloodraven_health::status::summary::with_summary;
 use bloodraven_types::command::Command;
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp, annotation};
-
-use crate::ownership::{automation_hold, claim};
-use crate::status::outage;
-use crate::status::run_history::with_history;
-use crate::status::summary::with_summary;
-use crate::step::{Effect, IllegalInput, Input, Step, Verdict, Write, illegal_input};
-
-pub use crate::step::{AdmissionFact, CacheFact, CatchUpFact, DrainFact, FenceFact, PromotionFact, RollbackFact};
 pub use preview::preview;
 pub use refusal::Refusal;
 pub use request::{describe_unknown_site, source_left_fenced, validate, with_probed_state};
-pub use settlement::{Settlement, evaluate_settlement};
-pub use stage::{PromotionStage, promotion_stage};
+
+use crate::automation_hold;
 
 /// Applies `input` to `group` at `now`.
 ///
@@ -220,7 +214,7 @@ pub fn needs_ticks(group: &Group) -> bool {
         ]
         .iter()
         .any(|key| group.annotation(key).is_some())
-        || legacy::is_live(group)
+        || legacy_block::is_live(group)
 }
 
 /// Derives the pending commands from the record alone, so that they are the same before and after a crash.

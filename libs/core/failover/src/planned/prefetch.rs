@@ -7,11 +7,10 @@
 
 use std::time::Duration;
 
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::step::{CacheFact, CatchUpFact, FenceFact, Input};
 use bloodraven_types::command::{AwaitCatchUp, Command, SyncCache};
 use bloodraven_types::{Phase, PlannedFailover, Timestamp};
-
-use crate::deadlines;
-use crate::step::{CacheFact, CatchUpFact, FenceFact, Input};
 
 /// The maximum age of a prefetched result when its phase begins. An older result is discarded, because the site may
 /// have fallen behind or failed since, and the phase must then wait for it.

@@ -1,5 +1,8 @@
 //! Evaluates a request against the object as a real request would be, without starting a run (X-DRY-01).
 
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
+use bloodraven_group::standby;
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::{Check, WaitReason};
 use bloodraven_types::preflight::Finding;
@@ -8,8 +11,6 @@ use bloodraven_types::{Group, Reason, Timestamp, bounds};
 use super::acceptance;
 use super::refusal::Refusal;
 use super::request::{self, validate};
-use super::settlement::{Settlement, evaluate_settlement};
-use crate::ownership::claim;
 
 /// Returns the first problem that would keep a real request from requesting the claim immediately, or `None` if the
 /// request would be accepted.
@@ -22,7 +23,7 @@ pub fn preview(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) 
         ));
     }
     let held = request::hold_refusal(group).map(|(_, detail)| format!("{}: {detail}", Reason::ManualRecoveryPending));
-    if crate::standby::is_standby(group) && held.is_none() {
+    if standby::is_standby(group) && held.is_none() {
         let (reason, detail) = super::head_move::check(group, request, now).err()?;
         return blocks(format!("{reason}: {detail}"));
     }

@@ -5,6 +5,11 @@
 
 use std::time::Duration;
 
+use bloodraven_group::history;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
+use bloodraven_group::run::step::{Effect, Input, PromotionFact, Step, Verdict, Write};
+use bloodraven_health::status::roles;
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::command::{Command, PromoteTarget, PublishAuthority};
 use bloodraven_types::fact::{Promoted, PromotionFailed, PromotionReach, Published};
@@ -12,10 +17,6 @@ use bloodraven_types::record::{DnsPublication, PlannedFailover, Promotion};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, Warning};
 
 use super::ending::{self, RunEnd, end_inconsistent, roll_back};
-use super::stage::{PromotionStage, promotion_stage};
-use crate::deadlines;
-use crate::status::{history, roles};
-use crate::step::{Effect, Input, PromotionFact, Step, Verdict, Write};
 
 pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(fence), Some(promotion)) = (&run.source_site, &run.fence, &run.promotion) else {

@@ -1,5 +1,12 @@
 //! Evaluates a planned failover request annotation against one read of the object.
 
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::hold::HoldSummary;
+use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
+use bloodraven_group::run::step::{Effect, Input, Step, Verdict, Write};
+use bloodraven_group::view::recorded::status_of;
+use bloodraven_group::view::{primary, work};
+use bloodraven_group::{encryption, history, site_data, standby};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest, RequestError};
 use bloodraven_types::enums::{DeferReason, OnCooldown};
 use bloodraven_types::group::SiteStatus;
@@ -12,16 +19,7 @@ use bloodraven_types::{
 use super::acceptance::{check_cooldown, cooldown_detail, effective_settings, new_run};
 use super::deferral::{self, Deferral};
 use super::refusal::Refusal;
-use super::settlement::{Settlement, evaluate_settlement};
 use super::{claimants, ending, legacy, marked, termination};
-use crate::fitness::status_of;
-use crate::ownership::claim::{self, Claim};
-use crate::ownership::hold::HoldSummary;
-use crate::repair::reclone;
-use crate::standby;
-use crate::status::history;
-use crate::step::{Effect, Input, Step, Verdict, Write};
-use crate::view::primary;
 
 /// Handles the request `value`: starts a run, refuses the request, or removes the annotation. Earlier runs are
 /// finalized first.
@@ -157,7 +155,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
     if let Some(HoldSummary { until, detail }) = termination::blocking_holds(group) {
         return Err(Refusal::Hold { until, detail });
     }
-    if let Some(key) = crate::encryption::pending_key(group, target) {
+    if let Some(key) = encryption::pending_key(group, target) {
         return reject(
             Reason::KeyringRotation,
             format!("site \"{target}\" is rotating to {key}; if the rollout was interrupted, run it again"),
@@ -170,7 +168,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
             format!("site \"{target}\" has errant transactions that the primary lacks: {divergent}"),
         );
     }
-    if let Some(detail) = reclone::describe_pending_reclone(group, target) {
+    if let Some(detail) = site_data::describe_pending_reclone(group, target) {
         return reject(Reason::TargetUnhealthy, detail);
     }
     match status.map(|site| site.state).unwrap_or_default() {
@@ -377,7 +375,7 @@ fn handle_refusal(
 }
 
 fn accepted_message(group: &Group, run_id: RunId, request: &PlannedFailoverRequest) -> String {
-    let cause = if termination::is_primary_terminating(group) {
+    let cause = if work::is_primary_terminating(group) {
         "; the primary's pod is terminating"
     } else {
         ""

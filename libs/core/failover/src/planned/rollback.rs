@@ -1,13 +1,13 @@
 //! `RollingBack`: restores the target as a replica if a promotion was intended, then makes the source writable again.
 
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::step::{RollbackFact, Step, Verdict};
 use bloodraven_types::command::{Command, RestoreTarget, UnfenceSource};
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};
 use bloodraven_types::record::{PlannedFailover, Rollback, RollbackTarget};
 use bloodraven_types::{Group, Outcome, Reason, Timestamp, Warning};
 
 use super::ending::{self, RunEnd, end_inconsistent, is_fence_attributable};
-use crate::deadlines;
-use crate::step::{RollbackFact, Step, Verdict};
 
 pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(fence), Some(rollback)) = (&run.source_site, &run.fence, &run.rollback) else {

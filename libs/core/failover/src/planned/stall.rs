@@ -7,6 +7,11 @@
 
 use std::time::Duration;
 
+use bloodraven_group::history;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
+use bloodraven_group::run::step::{Effect, FenceFact, Input, LogLine, Step, Verdict, Write};
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::marker::SCHEMA_VERSION;
 use bloodraven_types::record::{PlannedFailover, RunResult};
@@ -14,12 +19,7 @@ use bloodraven_types::{
     EndedRun, Group, GroupStatus, Outcome, Phase, Reason, SiteName, TerminalMarker, Timestamp, Warning,
 };
 
-use super::stage::{PromotionStage, promotion_stage};
 use super::{ending, marked};
-use crate::deadlines;
-use crate::ownership::claim;
-use crate::status::history;
-use crate::step::{Effect, FenceFact, Input, LogLine, Step, Verdict, Write};
 
 /// Handles a failed status write. `group` was read after the failure, `failed` is the status that could not be written,
 /// and `input` is the input that caused the write.

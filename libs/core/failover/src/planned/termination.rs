@@ -10,20 +10,19 @@
 
 use std::time::Duration;
 
+use bloodraven_group::durability::{self, Quorum};
+use bloodraven_group::fitness;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::hold::{self, HoldSummary};
+use bloodraven_group::view::primary;
+use bloodraven_group::view::work::{is_primary_terminating, is_terminating};
+use bloodraven_health::status::availability;
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::record::DragonflySettings;
 use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
-
-use crate::durability::{self, Quorum};
-use crate::fitness;
-use crate::ownership::claim::{self, Claim};
-use crate::ownership::hold::{self, HoldSummary};
-use crate::status::availability;
-use crate::view::primary;
-use crate::view::work::is_terminating;
 
 /// The longest delay of a shutdown. It leaves mysqld half of the chart's termination grace period.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,12 +37,6 @@ pub const TARGET_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long an emergency failover waits for [`stopped_with_only_copy`]. It covers the restart of a pod on another node.
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Whether the admission controller has seen that the primary's pod is terminating.
-pub fn is_primary_terminating(group: &Group) -> bool {
-    let primary = primary::observed(group);
-    primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
-}
 
 /// A terminating primary that may have unlogged writes. No handover moves it, and its pod is expected back with those rows.
 pub fn stopped_with_only_copy(group: &Group) -> Option<&SiteName> {

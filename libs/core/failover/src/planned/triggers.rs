@@ -4,6 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bloodraven_cache_topology::{is_vacated, vacate_request};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::primary;
+use bloodraven_group::view::recorded::status_of;
+use bloodraven_health::status::availability;
 use bloodraven_types::annotation::{
     CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY, TERMINATING_SITES,
     VACATE_CACHE,
@@ -13,12 +18,6 @@ use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, S
 
 use super::termination::{HANDOVER_TIMEOUT, RETURN_TIMEOUT, TARGET_LOCK_TIMEOUT, stopped_with_only_copy};
 use super::{Refusal, validate};
-
-use crate::cache_topology::{is_vacated, vacate_request};
-use crate::fitness::status_of;
-use crate::ownership::claim::{self, Claim};
-use crate::status::availability;
-use crate::view::primary;
 
 /// How late a scheduled failover may be requested. Later, the maintenance window has probably closed.
 pub const MAX_SCHEDULE_DELAY: Duration = Duration::from_secs(10 * 60);

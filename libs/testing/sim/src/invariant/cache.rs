@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_ports::CacheTakeover;
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::record::Sessions;

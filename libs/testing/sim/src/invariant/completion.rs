@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::standby;
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::stage;
+use bloodraven_group::standby;
+use bloodraven_group::view::primary;
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
 
 use super::Invariant;
@@ -142,8 +144,7 @@ impl WorldState {
             .filter(|site| group.site(site).is_some())
             .cloned();
         let pointed = self.published.dns.clone();
-        let free =
-            bloodraven_failover::ownership::claim::holder(group) == bloodraven_failover::ownership::claim::Claim::Free;
+        let free = claim::holder(group) == claim::Claim::Free;
         if free && primary.is_some() && pointed.is_some() && primary != pointed {
             self.record_violation(
                 Invariant::Completion,
@@ -203,9 +204,8 @@ impl WorldState {
             return;
         };
         let phase = run.phase;
-        let intended = phase == Phase::Promoting
-            && bloodraven_failover::planned::promotion_stage(group, run)
-                == bloodraven_failover::planned::PromotionStage::Intended;
+        let intended =
+            phase == Phase::Promoting && stage::promotion_stage(group, run) == stage::PromotionStage::Intended;
         let early = matches!(
             phase,
             Phase::Fencing

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;

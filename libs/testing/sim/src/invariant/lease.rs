@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::emergency;
-use bloodraven_failover::planned::follow_up;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::follow_up;
 use bloodraven_types::emergency::{EmergencyFailover, StopProof};
 use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::ClaimKind;
@@ -233,7 +233,7 @@ impl WorldState {
         let group = self.api.group();
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| {
-            run.phase == phase && run.target_site.as_ref() == Some(site) && emergency::has_claim(group, run)
+            run.phase == phase && run.target_site.as_ref() == Some(site) && claim::has_claim(group, run)
         })
     }
 

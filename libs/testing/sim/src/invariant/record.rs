@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone::active_reclone;
-use bloodraven_failover::restore::deferred;
-use bloodraven_failover::standby;
-use bloodraven_failover::status::history;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::restore::deferred;
+use bloodraven_group::view::work::active_reclone;
+use bloodraven_group::{history, standby};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{
     Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, Reason, RunRef, SiteState, StepState,

@@ -1,8 +1,9 @@
 //! The invariants of a restore.
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone::automatic;
-use bloodraven_failover::restore::{self, deferred, record};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::restore::{self, deferred};
+use bloodraven_reconcile::repair::reclone::automatic;
+use bloodraven_reconcile::restore::record;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, SiteName};

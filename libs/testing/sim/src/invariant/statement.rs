@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::{deadlines, durability, emergency, restore, standby};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::run::deadlines;
+use bloodraven_group::{durability, restore, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -57,7 +58,7 @@ impl WorldState {
                 .status
                 .emergency
                 .as_deref()
-                .is_some_and(|run| emergency::has_claim(group, run));
+                .is_some_and(|run| claim::has_claim(group, run));
             // The topology manager repairs sites outside of runs.
             let of_run = !of_emergency && call.by != TOPOLOGY_MANAGER && !self.is_repaired(&call.site);
             let run_id = group.run().filter(|_| of_run).map(|run| run.run_id);

@@ -1,7 +1,7 @@
 //! Mutants between a process and a server: skipped statements and falsified responses.
 #![expect(clippy::wildcard_enum_match_arm, reason = "a mutant changes only one case")]
 
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Channel, DatabaseError, RoleLockAcquired, ServerObservation};
 use bloodraven_types::enums::EmergencyPhase;

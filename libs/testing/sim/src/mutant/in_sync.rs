@@ -1,8 +1,8 @@
 //! Mutants of the in-sync set: one for each rule of its two procedures and of its failovers.
 #![expect(clippy::wildcard_enum_match_arm, reason = "a mutant changes only one case")]
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::{durability, fitness};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::{ClaimKind, SemiSyncInForce};
 use bloodraven_types::{Group, GroupStatus, SiteName, SiteState};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::restore::{Attempt, Backup, RestoreError, Site, install, read_claim, release_if_unchanged};
-use bloodraven_failover::restore::record::Refusal;
-use bloodraven_failover::{lineage, restore};
+use bloodraven_group::{lineage, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Database, DatabaseError, GroupStore, OutsideDonor, ReplicationSource, ServerAddress, StoreError,
 };
+use bloodraven_reconcile::restore::record::Refusal;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteSpec};
 use futures::StreamExt;

@@ -9,8 +9,8 @@ use bloodraven_controllers::sidecar::{
     GroupSource, PendingReply, Report, Reporter, RunningWork, SidecarContext, SidecarLoop, StateStore, WorkRunner,
     follow_settings,
 };
-use bloodraven_failover::lease::sidecar::{Event, Notice, ServerProbeError, Work};
-use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
+use bloodraven_lease::sidecar::{Event, Notice, ServerProbeError, Work};
+use bloodraven_lease::{Input, PeerAnswer, PromiseRecord};
 use bloodraven_ports::{Clock as _, LocalDatabase, LocalError, LocalProbe, LocalSemiSync, SemiSyncWaits};
 use bloodraven_types::lease::SidecarAnswer;
 use bloodraven_types::{LeaseEpoch, MonotonicTime, SiteName};

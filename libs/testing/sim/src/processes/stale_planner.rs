@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_controllers::replica;
-use bloodraven_failover::repair::reclone;
-use bloodraven_failover::view::primary;
+use bloodraven_group::view::primary;
+use bloodraven_reconcile::repair::reclone;
 use bloodraven_types::{Group, SiteSpec, SiteState};
 
 use super::role::ProcessContext;

@@ -8,7 +8,7 @@ use bloodraven_controllers::topology_manager::group::{self, GroupContext, Presen
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::observe::failover_slots::FailoverSlots;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_health::detection::PrimaryState;
 use bloodraven_types::RunId;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -9,7 +9,7 @@ use bloodraven_controllers::common::time::timeout;
 use bloodraven_controllers::status_writer::group::{GroupRecords, RecordInput, RetryableReceipt, SITE_PROBE_TIMEOUT};
 use bloodraven_controllers::status_writer::record_writer::{EffectListener, RecordWriter, SiteProber};
 use bloodraven_controllers::status_writer::router::Router;
-use bloodraven_failover::Effect;
+use bloodraven_group::run::step::Effect;
 use bloodraven_types::{Group, SiteName, SiteState};
 use futures::future::{pending, ready};
 use futures::{FutureExt, Stream, StreamExt, stream};

@@ -4,20 +4,19 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::standby::handover::{Handover, Options, Step};
-use bloodraven_failover::standby::{self};
+use bloodraven_group::standby;
 use bloodraven_gtid::GtidSet;
+use bloodraven_reconcile::standby::handover::{Handover, Options, Step};
 use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::source::{CutoverState, SourceSpec, SourceState, SourceStatus, WritesStopped};
-use bloodraven_types::{Group, GroupStatus};
+use bloodraven_types::{Group, GroupStatus, ObjectUid};
 
 use crate::fixture::{address, uuid_of};
 use crate::random::Random;
 use crate::server::Server;
 use crate::sites::{OUTSIDE, SOURCE};
 use crate::world::WorldState;
-use bloodraven_types::ObjectUid;
 
 /// In how many of a thousand polls the command is interrupted, and run again.
 const INTERRUPTIONS: u64 = 20;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::planned::follow_up;
+use bloodraven_group::run::follow_up;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Phase, SiteName};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord};

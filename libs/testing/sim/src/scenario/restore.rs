@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::restore::{self, record};
+use bloodraven_group::restore;
+use bloodraven_reconcile::restore::record;
 
 use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::script::{ScenarioKind, Script, one_of, random_work};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_types::{SiteName, annotation};
 
 use super::lease::LEASE_FAULT_WINDOW_END;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};

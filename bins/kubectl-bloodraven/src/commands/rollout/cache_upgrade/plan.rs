@@ -1,7 +1,8 @@
 //! Decides when a snapshot upgrade may start, and what it does next.
 
-use bloodraven_failover::cache_topology::upgrade::current_snapshot;
-use bloodraven_failover::ownership::hold;
+use bloodraven_cache_topology::upgrade::current_snapshot;
+use bloodraven_group::ownership::hold;
+use bloodraven_group::standby;
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole, CacheSiteStatus};
 use bloodraven_types::cache_snapshot::SnapshotState;
@@ -135,8 +136,8 @@ fn replicas_step(group: &Group, members: &[Member], restarted: &[CacheSiteStatus
 
 /// Why MySQL needs the claim to be free. An emergency failover does not wait for that.
 fn mysql_problem(group: &Group) -> Option<&'static str> {
-    let has_writer = group.status.sites.iter().any(|site| site.state == SiteState::Writable)
-        || bloodraven_failover::standby::is_standby(group);
+    let has_writer =
+        group.status.sites.iter().any(|site| site.state == SiteState::Writable) || standby::is_standby(group);
     if group.annotation(TERMINATING_PRIMARY).is_some() {
         Some("the MySQL primary's pod is terminating")
     } else if !has_writer

@@ -1,7 +1,7 @@
 //! Tests of a rollout that rotates encryption keys.
 
-use bloodraven_failover::encryption::{record_keys, rotation_mark};
 use bloodraven_failover::planned::{self, Refusal};
+use bloodraven_group::encryption::{record_keys, rotation_mark};
 use bloodraven_mysql::keyring::SecretKeys;
 use bloodraven_types::Reason;
 use bloodraven_types::annotation::ROTATING_KEYRING;

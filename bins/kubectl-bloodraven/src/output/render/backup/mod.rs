@@ -2,8 +2,8 @@
 //! could otherwise forge a line of the plan.
 
 use bloodraven_archive::running_operation;
-use bloodraven_failover::archiver;
-use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_group::archiver;
+use bloodraven_group::view::work::is_replacing_data;
 use bloodraven_types::backup::{
     NotableTransaction, Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest,
 };

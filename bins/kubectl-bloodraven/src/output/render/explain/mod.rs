@@ -4,12 +4,13 @@ mod next_steps;
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::ownership::automation_hold;
-use bloodraven_failover::planned::legacy;
-use bloodraven_failover::status::readiness::{is_failing_over, reason};
-use bloodraven_failover::view::primary;
-use bloodraven_failover::{durability, standby};
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::legacy_block;
+use bloodraven_group::view::primary;
+use bloodraven_group::{durability, standby};
+use bloodraven_health::status::readiness::{is_failing_over, reason};
+use bloodraven_health::status::standby_conditions;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::emergency::EmergencyResult;
 use bloodraven_types::enums::{
@@ -111,7 +112,7 @@ pub(crate) fn explanation(
             text.append(describe_run(group, run, now));
             text.push_str(&cancel_hint(group, run));
         }
-        None if legacy::is_live(group) => text.append(reason_block(Reason::LegacyRunRefused, None)),
+        None if legacy_block::is_live(group) => text.append(reason_block(Reason::LegacyRunRefused, None)),
         None if group.status.legacy_run.is_some() => {
             text.push_str("The latest planned failover has finished; its record was written by another release.\n");
         }
@@ -150,7 +151,7 @@ fn describe_controllers(group: &Group, liveness: &Liveness, now: Timestamp) -> R
 
 /// Describes why a standby accepts no writes, and what keeps it from following its source.
 fn describe_standby(group: &Group) -> Option<Report> {
-    let following = standby::summary::following(group).filter(|_| standby::is_standby(group))?;
+    let following = standby_conditions::following(group).filter(|_| standby::is_standby(group))?;
     let state = format!(
         "the group is a standby, so no site accepts writes ({})",
         following.reason
@@ -268,7 +269,7 @@ fn cancel_hint(group: &Group, run: &PlannedFailover) -> String {
 
 /// Describes the automation hold, wherever it is recorded. Empty if there is none.
 fn describe_hold(group: &Group) -> Report {
-    let Some(standing) = automation_hold::active_hold(group) else {
+    let Some(standing) = claim::active_hold(group) else {
         return Report::default();
     };
     let off = "all automation is suspended until an administrator has checked the sites";
@@ -332,7 +333,7 @@ fn describe_write_outage(group: &Group, liveness: &Liveness, now: Timestamp) -> 
         .iter()
         .any(|site| is_writable(site) || is_reachable_primary(site) || is_just_promoted(site));
     // A hold has its own instructions, and no failover starts while it is in effect.
-    let held = automation_hold::active_hold(group).is_some();
+    let held = claim::active_hold(group).is_some();
     if emergency || planned || has_writer || held || group.status.sites.is_empty() || standby::is_standby(group) {
         return Report::default();
     }

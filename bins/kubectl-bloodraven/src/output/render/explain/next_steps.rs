@@ -1,8 +1,8 @@
 //! The next steps that depend on the state of the sites.
 
-use bloodraven_failover::planned::follow_up;
-use bloodraven_failover::status::readiness::{NEEDED_CONTROLLERS, reason};
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::run::follow_up;
+use bloodraven_group::{durability, fitness};
+use bloodraven_health::status::readiness::{NEEDED_CONTROLLERS, reason};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::pods::{INSTANCE_LABEL, SITE_LABEL};

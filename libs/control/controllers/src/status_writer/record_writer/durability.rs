@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::{automation_hold, claim};
+use bloodraven_failover::automation_hold;
 use bloodraven_failover::planned::{marked, stall};
-use bloodraven_failover::status::{operations, readiness, summary};
-use bloodraven_failover::{Effect, Input, LogLine, Step, Verdict, Write, deadlines};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::step::{Effect, Input, LogLine, Step, Verdict, Write};
+use bloodraven_health::status::{operations, readiness, summary};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::marker::TerminalMarker;
 use bloodraven_types::{EventReason, Group, GroupStatus, ObjectUid, RunId, Timestamp, annotation};
@@ -286,7 +288,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         let Some(group) = self.record.cached_group.clone() else {
             return;
         };
-        let standing = automation_hold::active_hold(&group);
+        let standing = claim::active_hold(&group);
         let before = self.seen.held.take();
         self.seen.held = standing.map(|standing| {
             (

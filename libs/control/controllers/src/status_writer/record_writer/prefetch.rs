@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::Input;
-use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::prefetch::{PREFETCH_MAX_AGE, is_due, is_prefetched};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::step::Input;
 use bloodraven_types::{Fact, Group, RunId, RunRef};
 
 /// How many queued facts are kept during one write. Only two kinds of fact are useful here.

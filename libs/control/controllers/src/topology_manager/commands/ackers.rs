@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lease::AckersStopped;
-use bloodraven_failover::{durability, fitness};
+use bloodraven_group::{durability, fitness};
+use bloodraven_lease::AckersStopped;
 use bloodraven_ports::{DatabaseError, DatabaseSession, Locked, Ports, SemiSyncReplica, ServerAddress};
 use bloodraven_types::{Group, HolderIdentity, RunRef, SiteName, SiteState};
 use futures::future::join_all;

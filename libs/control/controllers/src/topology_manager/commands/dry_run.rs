@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::SitePair;
-use bloodraven_failover::checks::judge::{self, Grant, ProbeResults};
+use bloodraven_failover::checks::judge::{self, Grant};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
-use bloodraven_failover::standby;
+use bloodraven_group::run::sites::SitePair;
+use bloodraven_group::standby;
+use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
@@ -16,9 +17,8 @@ use bloodraven_types::text::counted;
 use bloodraven_types::{Group, RunId, SiteName, WaitReason};
 
 use crate::common::admissions::Admissions;
-use crate::common::lease;
-use crate::common::probe;
 use crate::common::step_context::StepContext;
+use crate::common::{lease, probe};
 use crate::topology_manager::commands::cache_check;
 use crate::topology_manager::commands::preflight::{self, PreflightRequest, ReplicationProgress};
 

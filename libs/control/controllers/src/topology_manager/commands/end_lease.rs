@@ -12,8 +12,9 @@ mod waits;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_failover::lease::{AckersStopped, Proof, Verdict, Waiter, change};
+use bloodraven_group::ownership::claim;
+use bloodraven_health::detection::ProbeOutcome;
+use bloodraven_lease::{AckersStopped, Proof, Verdict, Waiter, change};
 use bloodraven_ports::{Bus, Clock, DatabaseSession, GroupStore, LeaseError, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
@@ -93,7 +94,7 @@ pub async fn end_lease<P: Ports, X: Sidecars, B: Bus>(
         let group = ending.ctx.store.get(&given.about.group).await;
         let pause = match group {
             Ok(group) => {
-                bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
+                claim::check_claimed_emergency(&group, &given.about)?;
                 match ending.poll_once(&group).await {
                     Ok(Some(fact)) => return Ok(fact),
                     Ok(None) => {

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Grant};
 use bloodraven_failover::checks::lag::LagWatch;
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::checks::waits::AdmissionWait;
-use bloodraven_failover::ownership::claim;
-use bloodraven_failover::planned::termination::is_primary_terminating;
-use bloodraven_failover::{deadlines, fitness};
+use bloodraven_group::fitness;
+use bloodraven_group::ownership::claim;
+use bloodraven_group::run::deadlines;
+use bloodraven_group::run::sites::SitePair;
+use bloodraven_group::view::work::is_primary_terminating;
 use bloodraven_ports::{Actor, Bus, Clock, GroupStore, Ports, PresenceReply, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{Fact, Granted, Waiting};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, Timestamp, WaitReason};
 
-use crate::common::lease;
-use crate::common::probe;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
+use crate::common::{lease, probe};
 use crate::topology_manager::commands::cache_check::{self, NotGranted};
 use crate::topology_manager::commands::preflight::{self, PreflightRequest};
 use crate::topology_manager::commands::target_locks;

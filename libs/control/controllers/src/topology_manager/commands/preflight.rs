@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::SitePair;
-use bloodraven_failover::checks::gtids::retrieved_gtid_set;
-use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::checks::lag::LagMeasurement;
 use bloodraven_failover::checks::preflight::{self, Evidence};
-use bloodraven_failover::health::topology::missing_purged_transactions;
-use bloodraven_failover::{durability, fitness};
+use bloodraven_failover::checks::site_problems;
+use bloodraven_group::run::sites::SitePair;
+use bloodraven_group::view::gtids::retrieved_gtid_set;
+use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::{durability, fitness};
 use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_health::fitness::describe_missing_tables;
+use bloodraven_health::topology::missing_purged_transactions;
 use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
@@ -212,7 +214,7 @@ pub async fn examine_servers<P: Ports>(
         Err(PreflightError::Database(DatabaseError::Refused {
             code: INIT_CONNECT_FAILED,
             ..
-        })) if fitness::planned::is_source_login_equivalent(group, source, target, &settings) => {
+        })) if site_problems::is_source_login_equivalent(group, source, target, &settings) => {
             check_replication_login(ctx, group, source).await
         }
         other => other,
@@ -244,10 +246,8 @@ pub async fn examine_servers<P: Ports>(
         asking.end_blockers,
     ));
     findings.extend(slow_api.map(|detail| Finding::blocks(Check::Claim, detail)));
-    findings.extend(fitness::planned::collect_findings(group, source, target, &settings));
-    findings.extend(fitness::planned::check_errant_transactions(
-        group, source, target, answers,
-    ));
+    findings.extend(site_problems::collect_findings(group, source, target, &settings));
+    findings.extend(site_problems::check_errant_transactions(group, source, target, answers));
     let configured = ctx.sessions.configured_tls(group, target).await.unwrap_or_default();
     findings.extend(preflight::check_replication_tls(sites, tls.as_ref(), &configured));
     preflight::sort_blocking_first(&mut findings);
@@ -268,7 +268,7 @@ async fn check_tables<P: Ports>(ctx: &StepContext<P>, group: &Group, target: &Si
         .filter(|_| fitness::is_fit(group, target, SiteJob::Target))?;
     let compared = TableComparison::default().advance(ctx, group, site).await.ok()??;
     let missing = compared.missing.filter(|missing| !missing.is_empty())?;
-    Some(Finding::blocks(Check::FollowersNeedReclone, fitness::describe_missing_tables(&missing)).at(target))
+    Some(Finding::blocks(Check::FollowersNeedReclone, describe_missing_tables(&missing)).at(target))
 }
 
 /// Finds role locks that the run could not take over. Writes do not resume without those of the source, the target and

@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::durability;
-use bloodraven_failover::planned::spare_ackers;
-use bloodraven_failover::planned::termination::is_primary_terminating;
-use bloodraven_failover::repair::receiver::ReceiverFault;
-use bloodraven_failover::replica::{Desired, Mandate, RecordChange, Spare};
-use bloodraven_failover::view::points_to;
+use bloodraven_group::durability;
+use bloodraven_group::run::spare_ackers;
+use bloodraven_group::view::points_to;
+use bloodraven_group::view::work::is_primary_terminating;
 use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, ServerAddress};
+use bloodraven_reconcile::repair::receiver::ReceiverFault;
+use bloodraven_reconcile::replica::{Desired, Mandate, RecordChange, Spare};
 use bloodraven_types::fact::{Granted, Refused};
 use bloodraven_types::{Group, Reason, RunId, SiteSpec};
 use futures::future::{BoxFuture, join_all, try_join_all};

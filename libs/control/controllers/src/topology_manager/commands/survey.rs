@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::durability;
-use bloodraven_failover::fitness::settings::assess;
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::health::detection::ProbeOutcome;
+use bloodraven_group::durability;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::ownership::claim;
+use bloodraven_health::detection::ProbeOutcome;
+use bloodraven_health::fitness::settings::assess;
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerAddress, Sidecars};
 use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
@@ -46,7 +47,7 @@ pub async fn survey<P: Ports, X: Sidecars>(
         ctx.clock.sleep(RETRY_DELAY).await;
     }
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
-    bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
+    claim::check_claimed_emergency(&group, &given.about)?;
     let sites = Box::pin(survey_sites(ctx, sidecars, &group, given));
     let mut surveyed = with_source_shutdown(ctx, sidecars, &group, sites).await;
     mark_harmless_transactions(ctx, &group, &mut surveyed, given.command.paced).await;

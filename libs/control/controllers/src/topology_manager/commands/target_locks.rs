@@ -1,8 +1,8 @@
 //! Kills a backup or a dump on the only site that can take over from a terminating primary.
 
-use bloodraven_failover::kills::{KillReason, Obstacle, Suspects};
-use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::termination::target_locks_to_kill;
+use bloodraven_group::ownership::claim;
+use bloodraven_health::kills::{KillReason, Obstacle, Suspects};
 use bloodraven_ports::{Clock, DatabaseError, GroupStore, Ports, ServerAddress};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::NamedSession;

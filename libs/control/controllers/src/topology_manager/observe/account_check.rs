@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::preflight::describe_missing_privileges;
 use bloodraven_failover::emergency::forecast::AccountProblems;
-use bloodraven_failover::fitness::rules::has_writing_init_connect;
+use bloodraven_health::fitness::rules::has_writing_init_connect;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;

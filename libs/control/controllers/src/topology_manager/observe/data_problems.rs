@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::data_problems::{is_unseen, select};
+use bloodraven_health::fitness::data_problems::{is_unseen, select};
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::group::SiteStatus;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::AccountProblems;
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::health::detection::{ProbeOutcome, SiteDetector};
-use bloodraven_failover::replica::ConvergenceResult;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_health::detection::{ProbeOutcome, SiteDetector};
+use bloodraven_reconcile::replica::ConvergenceResult;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, SiteSpec, Timestamp};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::AccountProblems;
-use bloodraven_failover::fitness;
+use bloodraven_group::fitness;
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
 use bloodraven_types::observation::SemiSyncSource;

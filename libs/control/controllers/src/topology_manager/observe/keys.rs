@@ -1,7 +1,7 @@
 //! Keeps the encryption keys that the sidecars report in the status.
 
-use bloodraven_failover::encryption::record_keys;
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::encryption::record_keys;
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_ports::{GroupStore, StoreError};
 use bloodraven_types::encryption::NeededKey;
 use bloodraven_types::{EventReason, Group, SiteName};

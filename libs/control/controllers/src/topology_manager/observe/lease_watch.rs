@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::LastPrimary;
-use bloodraven_failover::health::renewals::LastRenewal;
+use bloodraven_health::detection::LastPrimary;
+use bloodraven_health::renewals::LastRenewal;
 use bloodraven_ports::{Clock, LeaseError, LeaseStore, Ports};
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::{Group, GroupKey, LeaseDuration, LeaseState, MonotonicTime, ResourceVersion, WriteLease};

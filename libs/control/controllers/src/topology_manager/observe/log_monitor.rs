@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use bloodraven_failover::binary_logs::problems::{AT_RISK, Reports, SiteReport, UNMANAGED};
-use bloodraven_failover::{archiver, binary_logs, fitness};
+use bloodraven_group::fitness::code::{BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED};
+use bloodraven_group::{archiver, fitness};
+use bloodraven_reconcile::binary_logs;
+use bloodraven_reconcile::binary_logs::problems::{Reports, SiteReport};
 use bloodraven_types::lease::SidecarStatus;
 use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 use tokio::sync::watch;

@@ -4,22 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::failover_slots::{FailoverSlots, Turn};
-use super::findings::SiteFindings;
-use super::lease_watch::LeaseWatch;
-use crate::topology_manager::context::GroupContext;
-use crate::topology_manager::latest_probes::LatestProbes;
 use bloodraven_failover::emergency;
-use bloodraven_failover::fitness::Tracker;
-use bloodraven_failover::health::blocked_primary;
-use bloodraven_failover::health::detection::{LastPrimary, PrimaryState, derive_primary_state};
-use bloodraven_failover::health::last_working::LastWorking;
-use bloodraven_failover::health::renewals::LastRenewal;
-use bloodraven_failover::health::without_writer::{self, WriteOutage};
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::standby;
-use bloodraven_failover::status::history;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::{history, standby};
+use bloodraven_health::blocked_primary;
+use bloodraven_health::detection::{LastPrimary, PrimaryState, derive_primary_state};
+use bloodraven_health::fitness::Tracker;
+use bloodraven_health::last_working::LastWorking;
+use bloodraven_health::renewals::LastRenewal;
+use bloodraven_health::without_writer::{self, WriteOutage};
 use bloodraven_ports::{Bus, Clock, GroupStore, Ports};
+use bloodraven_reconcile::standby::head;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::FailoverRecord;
@@ -28,8 +23,13 @@ use bloodraven_types::{
     StepState, Timestamp,
 };
 
+use super::failover_slots::{FailoverSlots, Turn};
+use super::findings::SiteFindings;
+use super::lease_watch::LeaseWatch;
 use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
+use crate::topology_manager::context::GroupContext;
+use crate::topology_manager::latest_probes::LatestProbes;
 
 /// How often an ongoing loss is reported again, so that it is recorded as soon as any obstacle is gone.
 const LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -150,7 +150,7 @@ impl<P: Ports, B: Bus> LossDetector<P, B> {
             self.reassert = (Some(time), Some(now));
         }
         if standby::is_standby(group) {
-            let sight = standby::head::derive_state(group, detectors);
+            let sight = head::derive_state(group, detectors);
             self.latest_probes.record_primary_state(&group.key, &sight);
             self.without = WriteOutage::default();
             if let PrimaryState::Present(head) = &sight {

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::binary_logs::problems::{self as log_problems, Reports};
-use bloodraven_failover::fitness;
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::rejoin;
-use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
+use bloodraven_group::fitness;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_health::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_ports::{Clock, GroupStore, Ports, SitesUpdate, StoreError};
+use bloodraven_reconcile::binary_logs::problems as log_problems;
+use bloodraven_reconcile::binary_logs::problems::Reports;
+use bloodraven_reconcile::repair::rejoin;
 use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::{EventReason, Group, SiteState};
 use tokio::sync::watch;

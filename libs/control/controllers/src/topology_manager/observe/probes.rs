@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_ports::{Clock, Ports, ServerAddress};
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::{Group, SiteName};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use bloodraven_failover::status::readiness::{self, Debounce};
-use bloodraven_failover::status::summary::ConditionState;
+use bloodraven_health::status::readiness::{self, Debounce};
+use bloodraven_health::status::summary::ConditionState;
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::Group;
 use tokio::sync::watch;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::binary_logs;
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
 use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, GroupStore, Ports, Sidecars};
+use bloodraven_reconcile::binary_logs;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -199,14 +199,12 @@ impl SidecarState {
 mod tests {
     use std::sync::{Mutex, PoisonError};
 
-    use bloodraven_ports::SidecarError;
+    use bloodraven_ports::{GroupAccess, SidecarError};
     use bloodraven_sim::WorldBuilder;
     use bloodraven_sim::fixture::SOURCE;
     use bloodraven_types::group::SidecarSpec;
     use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
     use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch};
-
-    use bloodraven_ports::GroupAccess;
 
     use super::*;
 

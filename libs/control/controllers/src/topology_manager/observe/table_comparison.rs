@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::fitness::tables::{self, ComparedTables};
 use bloodraven_gtid::GtidSet;
+use bloodraven_health::fitness::tables::{self, ComparedTables};
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid};

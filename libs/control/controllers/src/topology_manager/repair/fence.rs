@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::health::topology;
-use bloodraven_failover::repair::{self, Resolution, split};
-use bloodraven_failover::standby;
+use bloodraven_group::standby;
+use bloodraven_health::topology;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ServerAddress};
+use bloodraven_reconcile::repair::{self, Resolution, split};
 use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
 

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::reclone::{self, RecloneProgress};
-use super::{Blocked, schedule};
-use bloodraven_failover::repair::reclone::{active_reclone, automatic};
+use bloodraven_group::view::work::active_reclone;
 use bloodraven_ports::{Clock, Ports};
+use bloodraven_reconcile::repair::reclone::automatic;
 use bloodraven_types::Group;
 use bloodraven_types::annotation::RECLONE_SITE;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::reclone::{self, RecloneProgress};
+use super::{Blocked, schedule};
 use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
@@ -96,7 +97,7 @@ impl<P: Ports> Maintenance<P> {
         let mut last_logged = None;
         loop {
             let known = group.borrow_and_update().clone();
-            let primary = bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner);
+            let primary = bloodraven_reconcile::repair::schedule::primary_to_reconcile(&known, &self.owner);
             let has_primary = primary.is_some();
             let kept = if let Some(primary) = primary {
                 let Some(slot) = cancel.run_until_cancelled(pace.background_slot()).await else {

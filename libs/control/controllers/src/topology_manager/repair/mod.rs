@@ -18,15 +18,15 @@ pub mod schedule;
 pub(super) mod standby;
 pub(super) mod stopped_members;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
-use bloodraven_failover::repair::reclone::DataLoss;
-use bloodraven_failover::repair::{self, reassert::ReassertObstacle};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_ports::{Authority, Clock, DatabaseError, GroupStore, Locked, Ports, ServerAddress, StoreError};
+use bloodraven_reconcile::repair;
+use bloodraven_reconcile::repair::reassert::ReassertObstacle;
+use bloodraven_reconcile::repair::reclone::DataLoss;
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::{ConfigDuration, Epoch, Group, GroupKey, SiteName};
-
 pub use fence::{FenceResult, fence_foreign, fence_second_writer};
 pub use reassert::reassert;
 

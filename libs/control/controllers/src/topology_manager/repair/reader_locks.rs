@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::kills::{KillReason, Obstacle, ReplicaReaders, promotion_to_watch};
-use bloodraven_failover::status::history;
+use bloodraven_group::history;
+use bloodraven_health::kills::{KillReason, Obstacle, ReplicaReaders, promotion_to_watch};
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::Group;
 use bloodraven_types::group::FailoverRecord;

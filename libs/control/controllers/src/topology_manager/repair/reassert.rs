@@ -1,17 +1,16 @@
 //! The re-assert: makes the recorded primary writable again if every other site is read-only and the primary lacks no
 //! transaction (PF-HEA-02).
 
-use bloodraven_failover::checks::judge::ProbeResults;
-use bloodraven_failover::repair::{self, IdentifiedPrimary, reassert as rule};
+use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_ports::{Clock, GroupStore, Ports, ServerObservation, Sidecars};
+use bloodraven_reconcile::repair::{self, IdentifiedPrimary, reassert as rule};
 use bloodraven_types::group::GroupStatus;
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, StepState};
 
 use super::{Blocked, HeldClaim, take_claim_with_fallback};
-use crate::common::lease;
-use crate::common::probe;
 use crate::common::step_context::StepContext;
 use crate::common::writable::{MakeWritable, Progress};
+use crate::common::{lease, probe};
 
 /// Makes the recorded primary writable in a group that has no writable site, and returns that primary.
 ///

@@ -17,15 +17,15 @@ mod ending;
 mod evidence;
 mod reservation;
 
-use bloodraven_failover::fitness::is_paused;
-use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
-use bloodraven_failover::restore::deferred;
-use bloodraven_failover::view::primary;
+pub use begin::{begin, begin_automatic};
+use bloodraven_group::fitness::is_paused;
+use bloodraven_group::restore::deferred;
+use bloodraven_group::view::{primary, work};
 use bloodraven_ports::{Clock, GroupStore, Ports};
+use bloodraven_reconcile::repair::reclone as rule;
+use bloodraven_reconcile::repair::reclone::{Progress, Survey, SurveyError};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
-
-pub use begin::{begin, begin_automatic};
 
 use self::cloning::{attempt, end_idle_session, report_progress};
 use self::ending::{check_finished_clone, complete_as_primary, complete_when_replicating, end_reclone, fail_reclone};
@@ -52,7 +52,7 @@ pub enum RecloneProgress {
 /// [`Blocked`] with the reason. The step is retried until `spec.cloneTimeout` expires.
 pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str) -> Result<RecloneProgress, Blocked> {
     let group = ctx.store.get(key).await?;
-    let Some(reclone) = rule::active_reclone(&group).cloned() else {
+    let Some(reclone) = work::active_reclone(&group).cloned() else {
         return Ok(RecloneProgress::Idle);
     };
     let Some(site) = group.site(&reclone.site) else {
@@ -149,7 +149,7 @@ async fn write_reclone_status<P: Ports>(
     reclone: Reclone,
 ) -> Result<Group, Blocked> {
     let mut status = group.status.clone();
-    let was_cloned = rule::active_reclone(group).is_some_and(|before| before.phase == ReclonePhase::Rejoining);
+    let was_cloned = work::active_reclone(group).is_some_and(|before| before.phase == ReclonePhase::Rejoining);
     if was_cloned || reclone.incomplete || reclone.phase == ReclonePhase::Succeeded {
         deferred::remove(&mut status, &reclone.site);
     }

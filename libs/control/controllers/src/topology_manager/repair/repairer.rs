@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::topology_manager::observe::loss_detector::log_deferred;
-use crate::topology_manager::repair::{self, Blocked};
-use bloodraven_failover::health::detection::PrimaryState;
-use bloodraven_failover::health::without_writer::WriteOutage;
-use bloodraven_failover::repair::{ObservedState, RepairDecision, Resolution, choose_repair};
+use bloodraven_health::detection::PrimaryState;
+use bloodraven_health::without_writer::WriteOutage;
 use bloodraven_ports::{Clock, GroupStore, LeaseStore, Ports, Sidecars, StoreError};
+use bloodraven_reconcile::repair::{ObservedState, RepairDecision, Resolution, choose_repair};
 use bloodraven_types::{EventReason, Group, SiteName, WriteLease};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::common::step_context::StepContext;
+use crate::topology_manager::observe::loss_detector::log_deferred;
+use crate::topology_manager::repair::{self, Blocked};
 use crate::topology_manager::report::{Report, Reporter};
 use crate::topology_manager::steps::Generation;
 

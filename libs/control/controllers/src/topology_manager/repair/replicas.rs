@@ -1,13 +1,12 @@
 //! Schedules the passes over one site. They have a task of their own, because their statements can be slow and must not delay a
 //! probe.
 
-use bloodraven_failover::durability;
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone;
-use bloodraven_failover::replica::ConvergenceResult;
-use bloodraven_failover::standby;
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::primary;
+use bloodraven_group::{durability, site_data, standby};
 use bloodraven_ports::{Clock, Ports};
+use bloodraven_reconcile::repair::reclone;
+use bloodraven_reconcile::replica::ConvergenceResult;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::{Group, Phase, SiteSpec, SiteState};
 use tokio::sync::watch;
@@ -142,7 +141,7 @@ async fn converge_replica<P: Ports>(
     if primary.name == site.name {
         return None;
     }
-    if let Some(reclone::ConvergenceObstacle { state, reason, detail }) =
+    if let Some(site_data::ConvergenceObstacle { state, reason, detail }) =
         reclone::replication_obstacle(group, &site.name)
     {
         return Some(ConvergenceResult {

@@ -1,8 +1,8 @@
 //! Enables the application's scheduled events on a new primary, after any kind of promotion and outside its write
 //! outage (report B75).
 
-use bloodraven_failover::repair::schedule as rule;
 use bloodraven_ports::{Authority, DatabaseError, DatabaseSession, GroupStore, Locked, Ports};
+use bloodraven_reconcile::repair::schedule as rule;
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::schedule::EventSchedule;
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName};

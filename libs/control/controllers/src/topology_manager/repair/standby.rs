@@ -7,12 +7,13 @@ mod former_source;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::standby::head::{self, Servers};
-use bloodraven_failover::standby::record::{self, Followed};
-use bloodraven_failover::standby::{self, Finding, Mark, cutover as cutover_rule};
-use bloodraven_failover::{fitness, restore};
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::standby::{self, Mark, after_cutover, succession};
+use bloodraven_group::{fitness, restore};
 use bloodraven_ports::{Clock, GroupStore, Ports, Sidecars, SourceRead, StoreError};
+use bloodraven_reconcile::standby::head::{self, Servers};
+use bloodraven_reconcile::standby::record::{self, Followed};
+use bloodraven_reconcile::standby::{Finding, cutover as cutover_rule};
 use bloodraven_types::annotation::{CUTOVER, STANDBY};
 use bloodraven_types::source::{SourceState, WritesStopped};
 use bloodraven_types::{EventReason, Group, ResourceVersion, SiteName, SiteRole, SiteSpec, SiteState, plugin};
@@ -66,7 +67,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             let is_open = |status: &bloodraven_types::source::SourceStatus| status.state != SourceState::CutOver;
             standby::is_standby(group)
                 || Mark::due(group).is_some()
-                || standby::former_source::watched(group).is_some()
+                || after_cutover::watched(group).is_some()
                 || group.status.source.as_deref().is_some_and(is_open)
         };
         loop {
@@ -207,7 +208,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         if is_first {
             record::begin(&mut next, site, now);
         } else {
-            head::record(&group, &mut next.status, site, None, now);
+            succession::record(&group, &mut next.status, site, None, now);
         }
         let written = self.ctx.store.write_status(&next, &next.status).await?;
         if standby::status(&written).is_none() {
@@ -245,13 +246,13 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
                     .is_some_and(|former| group.site(former).is_some())
             }));
         }
-        if head::own_history(group).is_some()
+        if succession::own_history(group).is_some()
             && let Ok(source) = self.ctx.sessions.read_source(group, SourceRead::State).await
             && record::record_takeover(group, &source)
         {
             *group = self.ctx.store.write_status(group, &group.status).await?;
         }
-        Ok(head::own_history(group).cloned())
+        Ok(succession::own_history(group).cloned())
     }
 
     /// The proof that no site accepts writes, unless the status has all of it.

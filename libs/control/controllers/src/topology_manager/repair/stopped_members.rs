@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::replica::{Desired, Mandate, StoppedMember};
-use bloodraven_failover::view::primary;
+use bloodraven_group::view::primary;
 use bloodraven_ports::{Clock, Ports, Sidecars};
+use bloodraven_reconcile::replica::{Desired, Mandate, StoppedMember};
 use bloodraven_types::Group;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
 use bloodraven_stack::{Component, Stack, is_followed};
 use bloodraven_types::{Group, Outcome, PlannedFailover};

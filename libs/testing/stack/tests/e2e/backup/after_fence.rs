@@ -1,5 +1,6 @@
 //! A restore that ends or stalls after its fence, but before it discards data, gives the group back.
 
+use bloodraven_group::view::work;
 use bloodraven_stack::{Component, Stack, StackOptions, Storage};
 use bloodraven_types::annotation;
 use bloodraven_types::backup::{OperationKind, RestoreRequest};
@@ -110,7 +111,7 @@ async fn a_restore_without_a_pod_releases_its_claim() -> TestResult {
     stack.configure_archiver("backup.job-template-file", &template.to_string_lossy());
     stack.start(Component::Backup).await?;
     let released = stack.wait_until("the release", SCENARIO_TIMEOUT * 2, |group| {
-        !bloodraven_failover::restore::is_replacing_data(group)
+        !work::is_replacing_data(group)
     });
     released.await?;
     wait_for_commit(&stack, IAD).await?;

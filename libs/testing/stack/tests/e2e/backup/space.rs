@@ -1,6 +1,6 @@
 //! A restore empties no site that lacks the space for the restored data.
 
-use bloodraven_failover::restore::unfinished;
+use bloodraven_group::restore::unfinished;
 use bloodraven_stack::{Component, Stack, Storage};
 use bloodraven_types::backup::{Operation, OperationKind};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bloodraven_bus::read_run;
-use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_messages::v1::{Message, Payload};
 use bloodraven_stack::lab::{ProcessName, Wait};
 use bloodraven_stack::{Component, Gate, Stack};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use bloodraven_failover::binary_logs::problems::UNMANAGED;
+use bloodraven_group::fitness::code::BINARY_LOGS_UNMANAGED as UNMANAGED;
 use bloodraven_gtid::GtidSet;
 use bloodraven_stack::Stack;
 use bloodraven_types::SiteState;

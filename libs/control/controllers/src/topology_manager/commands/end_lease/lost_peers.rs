@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::emergency;
-use bloodraven_failover::lease::Waiter;
+use bloodraven_lease::Waiter;
 use bloodraven_ports::{Bus, Channel, Ports, Sidecars};
 use bloodraven_types::lease::Consented;
 use bloodraven_types::{Group, SiteName};

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_failover::lease::{Waiter, change};
-use bloodraven_failover::planned::follow_up;
-use bloodraven_failover::{emergency, fitness};
+use bloodraven_failover::emergency;
+use bloodraven_group::fitness;
+use bloodraven_group::run::follow_up;
+use bloodraven_health::detection::ProbeOutcome;
+use bloodraven_lease::{Waiter, change};
 use bloodraven_ports::{Bus, Clock, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, PrimaryBack};
 use bloodraven_types::enums::EmergencyCause;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bloodraven_failover::lease::Waiter;
+use bloodraven_lease::Waiter;
 use bloodraven_types::emergency::EndLease;
 use bloodraven_types::{GroupKey, RunId, SiteName};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::{self, code};
+use bloodraven_group::fitness::{self, code};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, SiteName, SiteState};
 

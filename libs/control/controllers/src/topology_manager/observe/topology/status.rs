@@ -1,16 +1,17 @@
 //! Builds a group's metrics and `status.sites` from what its tasks have observed.
 
-use bloodraven_failover::durability;
 use bloodraven_failover::emergency::forecast::{self, Evidence};
-use bloodraven_failover::fitness::{self, code};
-use bloodraven_failover::health::detection::PrimaryState;
-use bloodraven_failover::health::topology;
-use bloodraven_failover::ownership::claim;
-use bloodraven_failover::repair::{reclone, rejoin, tail};
-use bloodraven_failover::standby;
-use bloodraven_failover::status::readiness;
-use bloodraven_failover::status::summary::ConditionState;
+use bloodraven_group::fitness::{self, code};
+use bloodraven_group::ownership::claim;
+use bloodraven_group::standby::{self, after_cutover};
+use bloodraven_group::view::{recorded, work};
+use bloodraven_group::{durability, tail};
+use bloodraven_health::detection::PrimaryState;
+use bloodraven_health::status::summary::ConditionState;
+use bloodraven_health::status::{readiness, standby_conditions};
+use bloodraven_health::topology;
 use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
+use bloodraven_reconcile::repair::{reclone, rejoin};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
@@ -50,7 +51,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             &group.key,
             Report::Standby(standby::is_standby(group), standby::status(group)),
         );
-        let late = standby::former_source::late_writes(group).unwrap_or_default();
+        let late = after_cutover::late_writes(group).unwrap_or_default();
         (self.report)(
             &group.key,
             Report::LateWrites(u64::try_from(late.count()).unwrap_or(u64::MAX)),
@@ -82,7 +83,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         }
         let without = now.saturating_sub(self.written_at);
         (self.report)(&group.key, Report::WriteOutage(without));
-        let recloned = reclone::active_reclone(group).map(|reclone| reclone.site.as_str());
+        let recloned = work::active_reclone(group).map(|reclone| reclone.site.as_str());
         for site in &update.sites {
             let name = site.name.as_str();
             let divergent = site.divergent_transaction_count.unwrap_or_default();
@@ -109,7 +110,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             Availability::Complete => {}
         }
         if standby::is_standby(group) {
-            return Some(standby::summary::forecast(group));
+            return Some(standby_conditions::forecast(group));
         }
         let primary = match &*self.primary_sight.borrow() {
             PrimaryState::Present(primary) => primary.clone(),
@@ -226,7 +227,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         status.recovery_state = rejoin::derive_recovery_state(converged.state, converged.reason);
         if let Some(divergent) = &converged.divergent {
             status.divergent_gtid = Some(divergent.to_string());
-            status.divergent_transaction_count = Some(reclone::count_transactions(divergent));
+            status.divergent_transaction_count = Some(recorded::count_transactions(divergent));
             status.divergent_tail = Some(tail::classify(group, site, divergent));
         }
         let detail = status.message.take().or_else(|| converged.detail.clone());

@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use bloodraven_failover::repair::reclone;
 use bloodraven_gtid::GtidSet;
+use bloodraven_reconcile::repair::reclone;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::{World, WorldBuilder};

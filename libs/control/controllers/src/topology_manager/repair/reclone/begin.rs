@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::durability;
-use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey, automatic};
-use bloodraven_failover::restore::deferred;
+use bloodraven_group::durability;
+use bloodraven_group::restore::deferred;
+use bloodraven_group::view::work;
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
+use bloodraven_reconcile::repair::reclone as rule;
+use bloodraven_reconcile::repair::reclone::{RequestDecision, Survey, automatic};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::reclone::RecloneConsent;
@@ -48,7 +50,7 @@ pub async fn begin<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str) 
     match rule::evaluate_request(&group, &request, owner) {
         RequestDecision::Begin => {}
         RequestDecision::InProgress => return remove_request(ctx, &group).await.map(drop),
-        RequestDecision::Wait(_) if rule::active_reclone(&group).is_some() => return Ok(()),
+        RequestDecision::Wait(_) if work::active_reclone(&group).is_some() => return Ok(()),
         RequestDecision::Wait(why) => return Err(Blocked::Other(why)),
         RequestDecision::Refuse(why) => return refuse(&why).await,
     }

@@ -3,14 +3,15 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::durability;
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
-use bloodraven_failover::restore::deferred;
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::restore::deferred;
+use bloodraven_group::view::{primary, recorded, work};
+use bloodraven_group::{durability, site_data};
 use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ReplicationSource, ServerAddress,
 };
+use bloodraven_reconcile::repair::reclone as rule;
+use bloodraven_reconcile::repair::reclone::{Inventories, Survey, automatic};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
@@ -47,7 +48,7 @@ pub(super) async fn attempt<P: Ports>(
     // Listing many tables is slow, and an emergency failover would wait for the claim.
     let tables = read_inventories(ctx, group, &reclone.site).await?;
     let current = ctx.store.get(&group.key).await?;
-    if rule::active_reclone(&current) != Some(reclone) {
+    if work::active_reclone(&current) != Some(reclone) {
         return Ok(RecloneProgress::Waiting);
     }
     let taken = take_claim(ctx, &current, owner, &reclone.site, |status| status).await?;
@@ -67,7 +68,7 @@ pub(super) async fn attempt<P: Ports>(
             Err(error) => return Err(error),
         };
         let group = taken.read_claimed_group(ctx).await?;
-        let latest = rule::active_reclone(&group).unwrap_or(reclone).clone();
+        let latest = work::active_reclone(&group).unwrap_or(reclone).clone();
         end_reclone(ctx, &group, latest, ReclonePhase::Failed, why).await
     };
     let progress = progress.await;
@@ -222,7 +223,7 @@ async fn clone_under_claim<P: Ports>(
     let begun = Reclone {
         phase: ReclonePhase::Cloning,
         attempts: reclone.attempts.saturating_add(1),
-        least_transaction_count: rule::count_transactions(&survey.primary),
+        least_transaction_count: recorded::count_transactions(&survey.primary),
         message: format!("cloning from site \"{donor}\""),
         donor: Some(donor),
         ..reclone.clone()
@@ -248,7 +249,7 @@ async fn start_clone<P: Ports>(
     let is_marked = seen
         .gtid_executed
         .parse()
-        .is_ok_and(|executed| rule::has_discarded_data(&executed));
+        .is_ok_and(|executed| site_data::has_discarded_data(&executed));
     if !seen.is_shut_for_clone() || !is_marked {
         return Err(Blocked::Other(
             "the site is not in the expected state right after it was prepared for the clone".to_owned(),

@@ -1,10 +1,11 @@
 //! The outcomes of a reclone: the site replicates from the primary, has become the primary, or the reclone fails.
 
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone::{self as rule, Progress};
-use bloodraven_failover::replica::Change;
-use bloodraven_failover::view::primary;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::{primary, work};
 use bloodraven_ports::{Authority, Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
+use bloodraven_reconcile::repair::reclone as rule;
+use bloodraven_reconcile::repair::reclone::Progress;
+use bloodraven_reconcile::replica::Change;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, Reclone, SiteName};
@@ -59,7 +60,7 @@ pub(super) async fn check_finished_clone<P: Ports>(
     };
     // Listing many tables takes longer than the status stays unchanged.
     let group = ctx.store.get(&group.key).await?;
-    if rule::active_reclone(&group) != Some(&reclone) {
+    if work::active_reclone(&group) != Some(&reclone) {
         return Ok(RecloneProgress::Waiting);
     }
     if let Some(message) = problem {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids;
-use bloodraven_failover::repair::reclone::{self as rule, Inventories};
+use bloodraven_group::view::gtids;
 use bloodraven_ports::{Clock, DatabaseSession, Ports};
+use bloodraven_reconcile::repair::reclone as rule;
+use bloodraven_reconcile::repair::reclone::Inventories;
 use bloodraven_types::inspection::TableInventory;
 use bloodraven_types::{Group, SiteName};
 

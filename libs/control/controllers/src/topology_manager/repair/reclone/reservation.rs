@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lineage::tombstones::tombstones_for;
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::reclone as rule;
-use bloodraven_failover::repair::reclone::reservation::Reservation;
-use bloodraven_failover::view::primary;
+use bloodraven_group::lineage::tombstones::tombstones_for;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::view::{primary, work};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports};
+use bloodraven_reconcile::repair::reclone::reservation::Reservation;
 use bloodraven_types::{Group, Reclone};
 
 use super::survey_sites;
@@ -58,7 +57,7 @@ pub(super) async fn reserve_gtids<P: Ports>(
         // `super_read_only` does not stop an empty transaction.
         let may_commit = claim::holder(&current) == Claim::Free
             && primary::current(&current) == Some(primary)
-            && rule::active_reclone(&current) == Some(reclone)
+            && work::active_reclone(&current) == Some(reclone)
             && semi_sync.is_none_or(|source| !source.enabled || source.clients >= source.wait_for)
             && session.observe().await?.serves_writes();
         if !may_commit {

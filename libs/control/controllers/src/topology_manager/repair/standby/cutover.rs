@@ -9,16 +9,17 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::ProbeResults;
-use bloodraven_failover::lineage::record_promotion;
-use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::check_claim_available;
-use bloodraven_failover::standby::cutover::{self as rule, Outcome, Verdict};
-use bloodraven_failover::standby::{self, Mark, SourceView, head, record};
-use bloodraven_failover::view::ServerView;
+use bloodraven_group::lineage::record_promotion;
+use bloodraven_group::ownership::claim::{self, Claim};
+use bloodraven_group::standby::{self, Mark, succession};
+use bloodraven_group::view::ServerView;
+use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_ports::{
     Clock, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation, Sidecars, SourceRead, StoreError,
 };
+use bloodraven_reconcile::repair::check_claim_available;
+use bloodraven_reconcile::standby::cutover::{Outcome, Verdict};
+use bloodraven_reconcile::standby::{SourceView, cutover as rule, record};
 use bloodraven_types::annotation::{CUTOVER, CUTOVER_DRY_RUN, STANDBY};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::lineage::LineageEntry;
@@ -246,7 +247,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         }
         // A former primary that takes over again is the one place where its own are resolved.
         let is_former_primary =
-            head::own_history(group).is_some_and(|own| own.former_primary.as_ref() == standby::head(group));
+            succession::own_history(group).is_some_and(|own| own.former_primary.as_ref() == standby::head(group));
         if matches!(&verdict, Verdict::Proceed(outcome) if !outcome.is_forced)
             && !is_former_primary
             && let Some(xid) = head.list_prepared_xa().await?.unwrap_or_default().first()
@@ -299,7 +300,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let (now, executed) = (ctx.clock.now(), server.executed.to_string());
         taken
             .release(ctx, |status| {
-                head::record(&group, status, &head.name, Some(&executed), now)
+                succession::record(&group, status, &head.name, Some(&executed), now)
             })
             .await;
         self.complete_cutover(&ctx.store.get(&group.key).await?).await?;

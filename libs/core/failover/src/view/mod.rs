@@ -1,8 +1,0 @@
-//! What a group's object and its servers' responses mean, so that no decision interprets the raw fields itself.
-
-pub mod primary;
-pub mod recorded;
-mod server;
-pub mod work;
-
-pub use server::{InvalidGtidSet, ServerView, points_to};

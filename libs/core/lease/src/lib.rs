@@ -1,0 +1,55 @@
+//! The write lease: which server may accept writes, how long an emergency failover waits before it promotes another,
+//! and why that is safe.
+//!
+//! ```text
+//! primary's sidecar    ─► Holder       renew, fence in time, release            (never unfences)
+//! peer's sidecar       ─► Promises     failsafe promises, consent to an epoch   (persisted on disk)
+//! both, in one process ─► Sidecar      probes, the guard, the self-test         (work for the sidecar's loop)
+//! manager and promoter ─► change::*    the lease content for each conditional write
+//!                      ─► Waiter       whether a candidate may be made writable now, and by which proof
+//! ```
+//!
+//! # Use in an emergency failover
+//!
+//! 1. Read the lease and overwrite it with [`change::revoke_lease`], conditional on the version that was read. Create a
+//!    [`Waiter`] from the *response* to that write: call [`Waiter::from_revocation`] with the monotonic time of the response,
+//!    or the time at which the overwritten version was first read. If the overwritten lease was
+//!    [`Released`](bloodraven_types::LeaseState::Released), no wait is needed.
+//! 2. Ask each candidate's sidecar to consent to the new epoch ([`Waiter::record_consent`]). A candidate without consent
+//!    cannot be promoted ([`Verdict::NoConsent`]).
+//! 3. Poll [`Waiter::verdict`] for a candidate until it returns [`Verdict::MakeWritable`]. The wait ends early if a live read
+//!    proves that the former holder's server is fenced ([`Waiter::record_fence_proof`]), or if another conditional write
+//!    overwrites a newer, released version of the lease ([`Waiter::after_repeated_revocation`]).
+//! 4. Grant the lease to the candidate with [`change::grant_lease`], conditional on the exact version that the revocation
+//!    created. If the write is rejected, another process has written the lease: restart at step 1. Make the target
+//!    writable within [`MAKE_WRITABLE_WINDOW`] of sending the grant.
+//!
+//! A crash loses the `Waiter`. Restart at step 1; the wait starts from zero.
+//!
+//! # Safety argument
+//!
+//! Let D be the duration *recorded* in the lease, and r the time of the revocation. The former primary accepts writes
+//! at time t in only two cases:
+//!
+//! 1. A renewal that it sent at s ≤ t was accepted before r, so t < s + D ≤ r + D. The revocation overwrites exactly
+//!    one version. If that version is a renewal and was already read at o < r, no write was accepted in between, so t <
+//!    o + D.
+//! 2. The target's sidecar made a promise, before it consented, for a request sent at s. Then t < s + D ≤ the expiry of
+//!    that promise.
+//!
+//! The target is made writable only after r (or o) + D + margin, and after that promise has expired. `tests/lease`
+//! tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
+//! restart, and whose links fail in either direction.
+
+pub mod change;
+pub mod holder;
+pub mod leadership;
+pub mod sidecar;
+
+mod promises;
+mod waiter;
+
+pub use change::MAKE_WRITABLE_WINDOW;
+pub use holder::{Action, FenceCause, GuardTimeout, Holder, HolderSettings, Input, PeerAnswer, ServerState};
+pub use promises::{PromiseRecord, Promises};
+pub use waiter::{AckersStopped, Proof, Verdict, Waiter};
