@@ -113,5 +113,5 @@ impl Dispatcher<'_> {
 
 /// Whether the status still has no operation of the kind that was `pending` before the last write.
 fn is_dropped(group: &Group, operation: &Operation, pending: &mut Option<OperationKind>) -> bool {
-    pending.replace(operation.kind) == Some(operation.kind) && Operation::latest(group, operation.kind).is_none()
+    pending.replace(operation.kind) == Some(operation.kind) && group.latest_operation(operation.kind).is_none()
 }

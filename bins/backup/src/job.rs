@@ -9,7 +9,7 @@ use bloodraven_archive::can_cancel;
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
 use bloodraven_reconcile::restore::record::release_unused_claim;
-use bloodraven_types::backup::{Operation, OperationKind};
+use bloodraven_types::backup::OperationKind;
 use bloodraven_types::{Group, GroupStatus};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ impl JobRunner {
     }
 
     pub(crate) async fn reconcile(&mut self, clients: &Clients, group: &Group, kind: OperationKind) -> Result<()> {
-        let Some(operation) = Operation::latest(group, kind) else {
+        let Some(operation) = group.latest_operation(kind) else {
             return Ok(());
         };
         let fingerprint = fingerprint(group, operation);

@@ -22,6 +22,7 @@ mod progress;
 mod report;
 mod restore;
 mod scratch;
+mod segments;
 mod show;
 mod sites;
 mod sql;

@@ -1,6 +1,6 @@
 //! The archiver's metrics.
 
-use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind, OperationPhase};
+use bloodraven_types::backup::{ArchiveStatus, OperationKind, OperationPhase};
 use bloodraven_types::{Group, Timestamp};
 
 const LAG: &str = "bloodraven_backup_archive_lag_seconds";
@@ -61,7 +61,7 @@ pub(crate) fn record(group: &Group, archive: &ArchiveStatus, continuity: &Contin
         OperationKind::Verification,
         OperationKind::Restore,
     ] {
-        let phase = Operation::latest(group, kind).map(|operation| operation.phase);
+        let phase = group.latest_operation(kind).map(|operation| operation.phase);
         if phase != Some(OperationPhase::Running) {
             metrics::gauge!(FAILED, "namespace" => namespace(), "group" => name(), "kind" => kind.label())
                 .set(u8::from(phase == Some(OperationPhase::Failed)));

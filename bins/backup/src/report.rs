@@ -6,7 +6,7 @@ use anyhow::Result;
 use bloodraven_archive::{Entry, Manifest, Outline, Window, due_backup};
 use bloodraven_bucket::Catalog;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind};
+use bloodraven_types::backup::{ArchiveStatus, OperationKind};
 use bloodraven_types::{Group, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -34,7 +34,7 @@ impl CatalogVersion {
         Self {
             section: head.section.first_entry,
             completions: [OperationKind::Backup, OperationKind::Verification]
-                .map(|kind| Operation::latest(group, kind)?.completion_time),
+                .map(|kind| group.latest_operation(kind)?.completion_time),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bloodraven_group::{fitness, standby};
+use bloodraven_group::{fitness, primary, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 use bloodraven_ports::ServerAddress;
@@ -63,7 +63,7 @@ impl Server {
             last.server_uuid.to_string(),
         )
         .await?;
-        server.is_head = standby::is_head(group, &site.name) && !standby::is_being_seeded(group);
+        server.is_head = primary::is_head(group, &site.name) && !standby::is_being_seeded(group);
         Ok(server)
     }
 

@@ -1,8 +1,7 @@
 //! Derives the proxy's route from its group, by the rule that also determines the pods' role labels.
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::standby;
-use bloodraven_group::view::primary;
+use bloodraven_group::{primary, standby};
 use bloodraven_kubernetes::GroupEvent;
 use bloodraven_mysql_proxy::{Primary, Proxy, Route};
 use bloodraven_ports::ServerAddress;

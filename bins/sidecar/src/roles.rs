@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_health::status::roles::readable_sites;
 use bloodraven_lease::ServerState;
 use bloodraven_service::{Failing, Health};

@@ -9,6 +9,7 @@
 
 mod certificates;
 mod clients;
+mod clock;
 mod cluster;
 pub mod environment;
 mod execution;

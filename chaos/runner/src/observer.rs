@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use mysql_async::Opts;
 use tokio::task::JoinHandle;
 
+use crate::clock::now;
 use crate::environment::{LeaseTerm, WriteLease};
 use crate::writable::{self, Probes};
 
@@ -140,12 +141,6 @@ impl Drop for Observer {
 
 fn lock(seen: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns the current time on the clock that the containers share.
-#[expect(clippy::disallowed_methods, reason = "this code never runs in the simulator")]
-pub(crate) fn now() -> Timestamp {
-    Timestamp::now()
 }
 
 impl Observations {

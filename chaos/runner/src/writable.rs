@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 
-use crate::observer::now;
+use crate::clock::now;
 
 /// The interval between probes of a site.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);

@@ -12,7 +12,7 @@ use bloodraven_types::{Group, SiteName};
 use tokio::time::timeout;
 
 use crate::clients::Clients;
-use crate::restore::planning::list_commits;
+use crate::segments::list_commits;
 use crate::sites::{self, Server, ServerState};
 use crate::sql;
 

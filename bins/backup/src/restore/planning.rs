@@ -1,14 +1,14 @@
 //! Reads what the planner needs from the bucket.
 
 use anyhow::{Context as _, Result, ensure};
-use bloodraven_archive::{Commit, Entry, Outline, Plan, Planner, Point, Segment};
-use bloodraven_bucket::{Bucket, BucketError};
+use bloodraven_archive::{Entry, Outline, Plan, Planner, Point};
+use bloodraven_bucket::Bucket;
 use bloodraven_gtid::GtidSet;
-use bloodraven_mysql::binlog::copy_transactions;
 use bloodraven_types::backup::{RestorePlan, RestoreRequest};
 use futures::TryStreamExt as _;
 
 use crate::progress::Progress;
+use crate::segments::list_commits;
 
 pub(crate) struct Planned {
     pub(crate) plan: Plan,
@@ -131,19 +131,4 @@ pub(crate) async fn find_timeline(
         );
         head = bucket.entry(timeline.first_entry - 1).await.with_context(expired)?;
     }
-}
-
-pub(crate) async fn list_commits(bucket: &Bucket, segment: &Segment) -> Result<Vec<Commit>, BucketError> {
-    let listing = bucket.download(&segment.data, |file| {
-        let mut commits = Vec::new();
-        copy_transactions(file, std::io::sink(), |header| {
-            commits.push(Commit {
-                gtid: header.gtid.clone(),
-                time: header.time,
-            });
-            false
-        })?;
-        Ok(commits)
-    });
-    listing.await
 }

@@ -2,6 +2,7 @@
 
 mod charts;
 mod components;
+mod drift;
 mod files;
 mod generated;
 mod reference;

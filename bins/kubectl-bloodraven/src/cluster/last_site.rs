@@ -7,8 +7,7 @@
 //! Each step is derived from the group, so the command can be repeated after an interruption.
 
 use anyhow::{bail, ensure};
-use bloodraven_group::view::primary;
-use bloodraven_group::{durability, fitness, restore};
+use bloodraven_group::{durability, fitness, primary, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{EMERGENCY_WITHOUT_LEASE, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::enums::EmergencyWaitReason;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
-use bloodraven_group::ownership::forgotten;
+use bloodraven_group::claimant::{self, ClaimRefusal, Claimant, forgotten};
 use bloodraven_group::view::work;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName, plugin};

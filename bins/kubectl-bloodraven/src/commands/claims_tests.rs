@@ -1,7 +1,7 @@
 //! Tests of the claim and hold messages, and of hold renewal.
 
 use bloodraven_crd::HoldRequest;
-use bloodraven_group::ownership::claimant::{self, Claimant};
+use bloodraven_group::claimant::{self, Claimant};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group};
 use clap::Parser;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Group, GroupKey, ObjectUid, SiteName};
 use serde::Deserialize;

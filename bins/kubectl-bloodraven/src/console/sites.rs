@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
-use bloodraven_group::{durability, standby};
+use bloodraven_group::{durability, primary};
 use bloodraven_health::status::availability::is_caught_up;
 use bloodraven_types::enums::{ConvergenceState, RecoveryState};
 use bloodraven_types::group::SiteStatus;
@@ -101,7 +100,7 @@ pub(super) fn state(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Ba
         }
         (SiteState::Writable, _) if is_primary => Level::Healthy.badge("Primary"),
         (SiteState::Writable, _) => Level::Changing.badge("Last seen writable"),
-        (SiteState::ReadOnly, _) if standby::is_head(group, &spec.name) => Level::Healthy.badge("Head"),
+        (SiteState::ReadOnly, _) if primary::is_head(group, &spec.name) => Level::Healthy.badge("Head"),
         (SiteState::ReadOnly, _) => Level::Neutral.badge(if status.replicating { "Replica" } else { "Read-only" }),
     }
 }

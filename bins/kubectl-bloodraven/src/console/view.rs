@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_group::view::{primary, work};
+use bloodraven_group::primary;
+use bloodraven_group::view::work;
 use bloodraven_health::status::availability::{ranked_candidates, unavailability};
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::RunSummary;

@@ -9,7 +9,7 @@
 //! hold race, at least one sees the other.
 
 use anyhow::Context as _;
-use bloodraven_group::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
+use bloodraven_group::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
 use bloodraven_group::ownership::hold;
 use bloodraven_types::{ConfigDuration, Group, plugin};
 use tokio::time::{Instant, sleep, timeout_at};

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use bloodraven_group::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_group::fitness;
-use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_prerequisites::{Action, Finding, Need, Sql, Step, Survey, find_guard_needs, steps};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group};

@@ -8,12 +8,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bloodraven_archive::running_operation;
-use bloodraven_group::fitness;
 use bloodraven_group::fitness::code::{self, BINARY_LOGS_AT_RISK as AT_RISK};
 use bloodraven_group::ownership::claim;
-use bloodraven_group::view::primary;
 use bloodraven_group::view::work::is_replacing_data;
-use bloodraven_group::{archiver, standby};
+use bloodraven_group::{archiver, fitness, primary, standby};
 use bloodraven_health::status::readiness::{NEEDED_CONTROLLERS, reason};
 use bloodraven_health::status::{standby_conditions, summary};
 use bloodraven_types::annotation::PLANNED_FAILOVER;

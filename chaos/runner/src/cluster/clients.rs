@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::group::{Cluster, GROUP, POLL_INTERVAL, STEP_TIMEOUT};
 use super::objects::unless_not_found;
 use crate::clients::TRANSACTION_RATE;
+use crate::clock::now;
 use crate::environment::{checked_output, tools_image};
 use crate::measurements::Measurements;
-use crate::observer::now;
 
 const POD: &str = "chaos-clients";
 /// The container whose clients connect through the primary's Service.

@@ -27,6 +27,7 @@ use serde_json::{Value, json};
 use super::lease::WriteLease;
 use super::pods::{Pods, nats_leader};
 use super::project::{Project, checked_output, docker};
+use crate::clock;
 
 /// The group of the compose file.
 const GROUP: &str = "orders";
@@ -176,7 +177,7 @@ impl<'a> ComposeGroup<'a> {
     /// rejected until that time.
     pub(crate) async fn correct_failover_time(&self) -> anyhow::Result<()> {
         let last = self.object.read().await?.status.last_failover;
-        let now = Timestamp::new(crate::observer::now()).whole_seconds();
+        let now = Timestamp::new(clock::now()).whole_seconds();
         if last.is_none_or(|last| last.time <= now) {
             return Ok(());
         }

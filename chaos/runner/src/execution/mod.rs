@@ -14,10 +14,11 @@ use jiff::Timestamp;
 
 pub(crate) use self::injection_point::emergency_phase;
 use crate::clients::{CANDIDATES, Clients};
+use crate::clock::now;
 use crate::environment::{ComposeGroup, Events, Pods, SITES};
 use crate::fault::{self, InjectableFault};
 use crate::load::RunningLoad;
-use crate::observer::{Observer, now};
+use crate::observer::Observer;
 use crate::scenario::object::Object;
 use crate::scenario::{Activity, Scenario};
 use crate::stepper::Stepper;

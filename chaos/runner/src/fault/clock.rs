@@ -7,8 +7,8 @@ use anyhow::{Context, bail};
 use bloodraven_lab::Wait;
 
 use super::injectable::InjectableFault;
+use crate::clock::now;
 use crate::environment::{Hardware, Pods, Project, checked_output, docker};
-use crate::observer::now;
 use crate::scenario::object::TimeChaos;
 
 /// The timeout for a process to pick up its clock file.

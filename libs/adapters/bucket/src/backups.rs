@@ -7,7 +7,6 @@ use std::io::{self, BufRead, Write};
 use bloodraven_archive::{Blob, Entry, Manifest, Outline, Verification};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::{ObjectMeta, PutMode};
-use tokio::sync::Mutex;
 
 use crate::error::BucketError;
 use crate::objects::{Bucket, CONCURRENT_DOCUMENTS, DOCUMENT_SUFFIX};
@@ -19,9 +18,6 @@ const DATA_SUFFIX: &str = ".tar.zst.age";
 const CONCURRENT_MANIFESTS: usize = 3;
 /// Larger manifests are read one at a time. One has 4.6 MB for each TiB of its backup.
 const SMALL_MANIFEST_BYTES: u64 = 1 << 20;
-
-/// The backups of the last catalog, each with the object from which it was read.
-pub(crate) type ManifestCache = Mutex<BTreeMap<String, (ObjectMeta, Manifest)>>;
 
 /// The base backups, and the history that leads to one entry.
 #[derive(Clone, Debug, Default)]

@@ -22,7 +22,6 @@ mod head;
 mod journal;
 mod key;
 mod objects;
-mod request;
 
 pub use backups::Catalog;
 pub use connect::BucketOptions;

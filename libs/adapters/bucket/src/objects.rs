@@ -1,10 +1,13 @@
 //! Reads, writes, lists and deletes single objects and documents.
 
+mod request;
+
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bloodraven_archive::FORMAT_VERSION;
+use bloodraven_archive::{FORMAT_VERSION, Manifest};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -12,12 +15,12 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 
-use crate::backups::ManifestCache;
+use self::request::{OutagePolicy, demands_checksum, is_not_implemented, is_outage};
 use crate::connect::BucketOptions;
 use crate::error::BucketError;
 use crate::key::Key;
-use crate::request::{OutagePolicy, demands_checksum, is_not_implemented, is_outage};
 
 const FORMAT_OBJECT: &str = "bloodraven.json";
 pub(crate) const DOCUMENT_SUFFIX: &str = ".json.zst.age";
@@ -315,3 +318,6 @@ fn connect(options: &BucketOptions, url: &str) -> Result<Arc<dyn ObjectStore>, B
         .connect()
         .map_err(|error| BucketError::Unusable(format!("cannot use the bucket {url:?}: {error}")))
 }
+
+/// The backups of the last catalog, each with the object from which it was read.
+pub(crate) type ManifestCache = Mutex<BTreeMap<String, (ObjectMeta, Manifest)>>;

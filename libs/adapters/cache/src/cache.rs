@@ -6,7 +6,7 @@ use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTakeover, Confirmed
 use bloodraven_types::cache::{CacheEngine, CacheReport};
 use redis::{Pipeline, cmd};
 
-use crate::connections::{Connection, Connections};
+use crate::connections::{self, Connection, Connections};
 use crate::options::{CacheOptions, CachePasswords};
 use crate::{clients, observe, replication_user, sample, snapshot, takeover};
 
@@ -42,11 +42,11 @@ impl RedisCache {
 async fn replicate_from(connection: &mut Connection, master: &CacheAddress) -> Result<(), CacheError> {
     let replicaof = |port: u16| cmd("REPLICAOF").arg(&master.host).arg(port).to_owned();
     let reply = connection.query(&replicaof(master.port), "REPLICAOF").await?;
-    if !observe::text(&reply).is_some_and(|reply| reply.contains("Already connected")) {
+    if !connections::text(&reply).is_some_and(|reply| reply.contains("Already connected")) {
         return Ok(());
     }
     let role = connection.query(&cmd("ROLE"), "ROLE").await?;
-    let state = role.as_sequence().and_then(|fields| observe::text(fields.get(3)?));
+    let state = role.as_sequence().and_then(|fields| connections::text(fields.get(3)?));
     if state.as_deref() == Some("connecting") {
         let mut commands = Pipeline::new();
         commands.add_command(replicaof(0)).add_command(replicaof(master.port));

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use bloodraven_ports::CacheError;
 use redis::{Pipeline, cmd};
 
-use crate::connections::Connection;
-use crate::observe::{malformed, number, text};
+use crate::connections::{Connection, text};
+use crate::observe::{malformed, number};
 
 /// How many clients one pipeline disconnects. Dragonfly searches all connections for each, and the pipeline has one timeout.
 const KILL_BATCH_SIZE: usize = 256;

@@ -1,6 +1,9 @@
 //! The connection pool. Connections are opened and authenticated with a timeout, reused while healthy, and otherwise
 //! discarded.
 
+mod app_user;
+mod group_mark;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,7 +17,6 @@ use redis::{
 use secrecy::{ExposeSecret, SecretString};
 
 use crate::options::{CacheCredentials, CacheOptions, CachePasswords, CacheTls};
-use crate::{app_user, group_mark};
 
 /// Opens connections and keeps one idle connection to each server.
 #[derive(Clone)]
@@ -255,6 +257,11 @@ fn to_cache_error(address: &CacheAddress, command: &str, error: &RedisError) -> 
         site,
         detail: format!("{detail} ({kind:?})"),
     }
+}
+
+/// The reply as a string, whichever RESP type carries it.
+pub(crate) fn text(value: &Value) -> Option<String> {
+    redis::from_redis_value_ref(value).ok()
 }
 
 #[cfg(test)]

@@ -10,11 +10,9 @@
 //! A connection is discarded after a timeout, because the late reply could be mistaken for the reply to the next
 //! command.
 
-mod app_user;
 mod cache;
 mod clients;
 mod connections;
-mod group_mark;
 mod info;
 mod observe;
 mod options;

@@ -6,7 +6,7 @@ use bloodraven_ports::{CacheAddress, CacheError};
 use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheReport, CacheRole};
 use redis::{Cmd, Pipeline, Value, cmd};
 
-use crate::connections::{Connection, Connections};
+use crate::connections::{Connection, Connections, text};
 use crate::info::{Info, keys};
 
 /// The channel to which Sentinel subscribes on every server that it monitors.
@@ -110,11 +110,6 @@ pub(crate) fn section(name: &str) -> Cmd {
 pub(crate) fn info(connection: &Connection, answer: &Value) -> Result<Info, CacheError> {
     let found = text(answer).ok_or_else(|| malformed(connection, "INFO", format!("{answer:?}")))?;
     Ok(Info::parse(&found))
-}
-
-/// The reply as a string, whichever RESP type carries it.
-pub(crate) fn text(value: &Value) -> Option<String> {
-    redis::from_redis_value_ref(value).ok()
 }
 
 pub(crate) fn number(value: &Value) -> Option<u64> {

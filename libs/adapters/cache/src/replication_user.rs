@@ -7,8 +7,8 @@ use bloodraven_ports::{CacheAddress, CacheError};
 use redis::{Pipeline, Value, cmd};
 use secrecy::ExposeSecret;
 
-use crate::connections::{Connection, Connections};
-use crate::observe::{info, section, text};
+use crate::connections::{Connection, Connections, text};
+use crate::observe::{info, section};
 
 /// The user that `AUTH` logs in as when it is given only a password.
 const DEFAULT_USER: &str = "default";

@@ -7,9 +7,9 @@
 use bloodraven_ports::CacheError;
 use redis::{Pipeline, Value, cmd};
 
-use crate::connections::Connection;
+use crate::connections::{Connection, text};
 use crate::info::databases;
-use crate::observe::{malformed, section, text};
+use crate::observe::{malformed, section};
 
 /// How many keys of each database are compared. `SCAN` returns them in the order of their hashes, so they are a random sample.
 const SAMPLE_SIZE: usize = 1000;

@@ -10,8 +10,8 @@ use bloodraven_types::cache::{AttachedCache, CacheEngine, CacheObservation, Cach
 use redis::cmd;
 
 use crate::clients;
-use crate::connections::{Connection, Connections};
-use crate::observe::{connect, info, observe, section, text};
+use crate::connections::{Connection, Connections, text};
+use crate::observe::{connect, info, observe, section};
 use crate::replication_user::prepare_handover;
 
 /// How long the caller waits for the reply to `FAILOVER ABORT`. MySQL may be fenced during the wait.

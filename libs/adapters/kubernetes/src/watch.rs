@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use bloodraven_crd::StoredGroup;
 use bloodraven_types::{Group, GroupKey, ObjectUid};
-use futures::stream::BoxStream;
-use futures::{StreamExt, stream};
-use kube::runtime::WatchStreamExt;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use kube::runtime::utils::Backoff;
-use kube::runtime::watcher::{self, watcher};
+use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
 
 use crate::watch_api::watch_api;
@@ -189,9 +188,10 @@ fn identity(object: &StoredGroup) -> (GroupKey, ObjectUid) {
 mod tests {
     use std::assert_matches;
 
-    use super::*;
     use serde_json::json;
     use serde_json::value::to_raw_value;
+
+    use super::*;
 
     fn object(name: &str, uid: &str) -> StoredGroup {
         serde_json::from_value(json!({

@@ -20,7 +20,6 @@ mod login_checks;
 mod metric;
 mod monitor;
 mod mutex;
-mod nested;
 mod options;
 mod passwords;
 mod proxy;

@@ -14,10 +14,10 @@ use crate::error::TOO_MANY_CONNECTIONS;
 use crate::mutex::lock;
 use crate::options::{Options, Primary, Route};
 use crate::session::{self, FIRST_ID};
-use crate::shared::{Drain, Shared, View};
+use crate::shared::{Drain, Shared, View, nested};
 use crate::tls::TlsError;
 use crate::wire::Wire;
-use crate::{metric, monitor, nested};
+use crate::{metric, monitor};
 
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const PASSWORD_SWEEP_INTERVAL: Duration = Duration::from_secs(10);

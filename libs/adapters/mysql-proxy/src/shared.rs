@@ -1,5 +1,7 @@
 //! The state that the sessions and the monitor share.
 
+pub(crate) mod nested;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
@@ -10,12 +12,12 @@ use bloodraven_mysql_protocol::login::Greeting;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
+use self::nested::{Activity, HeldSessions};
 use crate::budget::Budget;
 use crate::catalog::Catalog;
 use crate::former_ids::{FormerIds, Peers};
 use crate::login_checks::LoginChecks;
 use crate::mutex::lock;
-use crate::nested::{Activity, HeldSessions};
 use crate::options::{Options, Primary};
 use crate::passwords::KnownPasswords;
 use crate::rsa::RsaKey;

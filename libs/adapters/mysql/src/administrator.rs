@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bloodraven_ports::{ServerAddress, SourceError};
 use bloodraven_types::source::accounts::SourceAccounts;
-use mysql_async::{OptsBuilder, Row, Value};
+use mysql_async::OptsBuilder;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::connection::Connection;
@@ -18,6 +18,7 @@ use crate::connector::{ConnectError, Connector};
 use crate::error_text::error_text;
 use crate::login::{self, LoginAttempt};
 use crate::options::{ClientTls, MysqlOptions};
+use crate::rows::row_to_text;
 use crate::source;
 
 /// Session settings: predictable quoting, short lock waits, and an idle timeout long enough for interactive use. Every
@@ -164,28 +165,5 @@ pub(crate) fn query_error(error: &mysql_async::Error, attempt: &LoginAttempt) ->
         | mysql_async::Error::Io(_)
         | mysql_async::Error::Other(_)
         | mysql_async::Error::Url(_) => AdministratorError::Unreachable(error_text(error)),
-    }
-}
-
-pub(crate) fn row_to_text(row: Row) -> BTreeMap<String, Option<String>> {
-    let columns = row.columns();
-    let values = row.unwrap_raw();
-    let names = columns.iter().map(|column| column.name_str().to_ascii_lowercase());
-    names
-        .zip(values.into_iter().map(|value| value.and_then(text)))
-        .collect()
-}
-
-/// The text protocol returns every value except NULL as bytes.
-fn text(value: Value) -> Option<String> {
-    match value {
-        Value::NULL => None,
-        Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
-        other @ (Value::Int(_)
-        | Value::UInt(_)
-        | Value::Float(_)
-        | Value::Double(_)
-        | Value::Date(..)
-        | Value::Time(..)) => Some(other.as_sql(true).trim_matches('\'').to_owned()),
     }
 }

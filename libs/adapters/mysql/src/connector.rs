@@ -10,8 +10,7 @@ use secrecy::ExposeSecret as _;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
-use crate::error_text::error_text;
-use crate::group_access::is_tls_error;
+use crate::error_text::{error_text, is_tls_error};
 use crate::host::{Host, InvalidHost};
 use crate::login;
 use crate::options::{ClientTls, MysqlOptions};

@@ -1,5 +1,7 @@
 //! Formats errors from the MySQL client library.
 
+use std::io::ErrorKind;
+
 use bloodraven_types::text::escape_controls;
 use mysql_async::{DriverError, Error, IoError};
 
@@ -41,6 +43,14 @@ pub(crate) fn error_text(error: &Error) -> String {
     match CERTIFICATE_PROBLEMS.iter().find(|(word, _)| text.contains(word)) {
         Some((_, problem)) => format!("{text} ({problem})"),
         None => text,
+    }
+}
+
+pub(crate) fn is_tls_error(error: &Error) -> bool {
+    match error {
+        Error::Io(IoError::Tls(_)) => true,
+        Error::Io(IoError::Io(cause)) => cause.kind() == ErrorKind::InvalidData,
+        Error::Server(_) | Error::Driver(_) | Error::Other(_) | Error::Url(_) => false,
     }
 }
 

@@ -1,18 +1,18 @@
 //! Keeps groups apart: logs in with a group's own credentials, and refuses a server that belongs to another group.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use bloodraven_ports::{CredentialsError, DatabaseError, GroupSecret, SecretAge};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
 use bloodraven_types::tls::{CA_KEY, PINNED_MODE_KEY, PINS_DIRECTORY_KEY, SOURCE_PIN, TlsMode};
 use bloodraven_types::{GroupKey, plugin};
-use mysql_async::{Error, IoError};
+use mysql_async::Error;
 use secrecy::ExposeSecret as _;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::connector::{ConnectError, Connector};
+use crate::error_text::is_tls_error;
 use crate::options::MysqlOptions;
 use crate::statement::quoted;
 
@@ -141,14 +141,6 @@ fn may_be_caused_by_credentials(error: &ConnectError) -> bool {
 
 pub(crate) fn is_certificate_rejected(error: &ConnectError) -> bool {
     matches!(error, ConnectError::Client { source, .. } if is_tls_error(source))
-}
-
-pub(crate) fn is_tls_error(error: &Error) -> bool {
-    match error {
-        Error::Io(IoError::Tls(_)) => true,
-        Error::Io(IoError::Io(cause)) => cause.kind() == ErrorKind::InvalidData,
-        Error::Server(_) | Error::Driver(_) | Error::Other(_) | Error::Url(_) => false,
-    }
 }
 
 fn has_same_login(one: &MysqlOptions, other: &MysqlOptions) -> bool {

@@ -1,13 +1,14 @@
 //! Parses result sets: reads columns by name and converts rows to the port's types.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use bloodraven_ports::{ApplicationSession, Channel, ServerObservation};
 use bloodraven_types::ServerUuid;
 use bloodraven_types::applier_error::{self, ApplierError};
 use bloodraven_types::text::escape_controls;
-use mysql_async::Row;
 use mysql_async::prelude::FromValue;
+use mysql_async::{Row, Value};
 
 /// The result sets of one round trip, in statement order.
 pub(crate) type ResultSets = Vec<Vec<Row>>;
@@ -221,4 +222,27 @@ pub(crate) fn parse_application_session(row: &Row) -> Result<ApplicationSession,
 pub(crate) fn seconds(row: &Row, name: &str) -> Result<u64, RowParseError> {
     let seconds: Option<i64> = column(row, name)?;
     Ok(seconds.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0))
+}
+
+pub(crate) fn row_to_text(row: Row) -> BTreeMap<String, Option<String>> {
+    let columns = row.columns();
+    let values = row.unwrap_raw();
+    let names = columns.iter().map(|column| column.name_str().to_ascii_lowercase());
+    names
+        .zip(values.into_iter().map(|value| value.and_then(text)))
+        .collect()
+}
+
+/// The text protocol returns every value except NULL as bytes.
+pub(crate) fn text(value: Value) -> Option<String> {
+    match value {
+        Value::NULL => None,
+        Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        other @ (Value::Int(_)
+        | Value::UInt(_)
+        | Value::Float(_)
+        | Value::Double(_)
+        | Value::Date(..)
+        | Value::Time(..)) => Some(other.as_sql(true).trim_matches('\'').to_owned()),
+    }
 }

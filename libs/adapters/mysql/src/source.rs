@@ -17,7 +17,6 @@ use bloodraven_types::{GroupKey, SiteName};
 use mysql_async::Row;
 use tokio::time::{Instant, timeout};
 
-use crate::administrator::row_to_text;
 use crate::change_search::{ChangeSearch, Origin, Position};
 use crate::connection::Connection;
 use crate::connector::{ConnectError, Connector};
@@ -25,7 +24,7 @@ use crate::error_text::error_text;
 use crate::login::{self, LoginAttempt};
 use crate::options::{ClientTls, MysqlOptions};
 use crate::pinning::{Pin, PinError};
-use crate::rows::{ResultSets, RowParseError, column, display_column, only_row, parse_column, rows};
+use crate::rows::{ResultSets, RowParseError, column, display_column, only_row, parse_column, row_to_text, rows};
 use crate::statement::quoted;
 use crate::version;
 

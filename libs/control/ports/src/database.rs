@@ -10,23 +10,18 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
+pub use address::{ReplicationSource, ServerAddress};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::applier_error::ApplierError;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
 use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::source::{SourceObservation, SourceSpec};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{ServerUuid, Timestamp};
-
-use crate::proxy::RegisteredProxy;
-
-use crate::GroupAccess;
-
-pub use address::{ReplicationSource, ServerAddress};
 pub use error::{DatabaseError, SourceError};
 pub use role_lock::{Authority, Locked, RoleKey, RoleLock};
 pub use role_statements::RoleStatements;
@@ -34,6 +29,9 @@ pub use values::{
     ApplicationSession, FenceReadBack, HostResponse, KillResult, KillScope, LockWait, OutsideDonor, RoleLockAcquired,
     SessionSnapshot,
 };
+
+use crate::GroupAccess;
+use crate::proxy::RegisteredProxy;
 
 /// How much of a standby's source to read. A read-only source is always read in a new session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

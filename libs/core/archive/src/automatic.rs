@@ -45,7 +45,9 @@ pub fn due_backup(group: &Group, outline: &Outline, backups: &[Manifest], now: T
 }
 
 fn last_failure(group: &Group, kind: OperationKind) -> Option<(&Operation, Timestamp)> {
-    let failed = Operation::latest(group, kind).filter(|last| last.phase == OperationPhase::Failed)?;
+    let failed = group
+        .latest_operation(kind)
+        .filter(|last| last.phase == OperationPhase::Failed)?;
     Some((failed, failed.completion_time?))
 }
 

@@ -50,7 +50,7 @@ pub fn operation_uuid(group: &Group, operation: &Operation) -> Uuid {
 
 /// The group's running operation of this kind.
 pub fn running_operation(group: &Group, kind: OperationKind) -> Option<&Operation> {
-    Operation::latest(group, kind).filter(|operation| operation.is_running())
+    group.latest_operation(kind).filter(|operation| operation.is_running())
 }
 
 /// The next write that the group's annotations call for.
@@ -131,7 +131,7 @@ fn accept(group: &Group, kind: OperationKind, now: Timestamp) -> Option<RequestS
     if supersedes && let Err(problem) = read_request(group, value, &mut operation) {
         operation.end(Err(format!("the request is invalid: {problem}")), now);
     }
-    match Operation::latest(group, kind) {
+    match group.latest_operation(kind) {
         Some(latest) if latest.id == operation.id || (latest.is_running() && !operation.is_running()) => {
             Some(RequestStep::Remove(kind.annotation()))
         }

@@ -7,12 +7,12 @@ use bloodraven_types::{EventReason, SiteName};
 
 use super::completeness::{has_current_replica, protect_more_complete};
 use super::holdings::{self, best_successor};
-use super::leader::MasterState;
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheProbe, CachePromotionCause, CacheTopology, is_ready_replica};
 use super::roles::is_replica_of;
 use super::takeover::plan_takeover;
 use super::view::View;
 use super::warnings::{self, is_attachable};
+use crate::master::MasterState;
 
 /// How long to wait for the master to restart when all other caches have fallen behind or restarted. The master's
 /// snapshot is the most recent.

@@ -7,9 +7,9 @@ use bloodraven_types::SiteName;
 use bloodraven_types::cache::{DragonflyStatus, StaleReason};
 
 use super::holdings::{comparable_replicas, has_clearly_more_keys};
-use super::leader::MasterState;
 use super::plan::is_ready_replica;
 use super::view::View;
+use crate::master::MasterState;
 
 /// The new value of `behind`. The replica is compared with the master's previous poll, because the caches are not read atomically.
 pub(super) fn is_behind(view: &View<'_>, site: &SiteName, leader: &MasterState) -> bool {

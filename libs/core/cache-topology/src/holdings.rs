@@ -3,7 +3,7 @@
 //! A cache loses its data when it becomes a replica. It is therefore only attached to a master that also has that data
 //! (X-CCH-01): either they share a replication ID, or the master has at least as many keys.
 
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
 use bloodraven_types::{Group, SiteName};
 

@@ -1,7 +1,7 @@
 //! Determines which cache is the master.
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheReport};
 
@@ -12,43 +12,11 @@ use super::holdings::{
 };
 use super::plan::is_empty;
 use super::view::View;
+use crate::master::MasterState;
 
 /// How many keys clients may add to a restarted master before a poll detects the restart. A larger lead over its replica means that
 /// the replica has missed writes.
 const MAX_KEYS_SINCE_RESTART: u64 = 1_000;
-
-/// The state of the master.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum MasterState {
-    /// The master is serving clients.
-    Serving {
-        /// The site.
-        site: SiteName,
-        /// Its replication ID.
-        replication_id: Option<String>,
-        /// Whether this is the recorded master, or is known to have the recorded master's data.
-        is_complete: bool,
-    },
-    /// The recorded master does not serve clients.
-    Unavailable {
-        /// The site.
-        site: SiteName,
-    },
-    /// The recorded master has restarted without data that another cache has (report B66).
-    RestartedWithDataLoss {
-        /// The site.
-        site: SiteName,
-        /// The cache that has the data.
-        by: SiteName,
-    },
-    /// All caches respond, and all are replicas.
-    NoMaster {
-        /// The recorded master.
-        before: Option<SiteName>,
-    },
-    /// The master cannot be determined, for the given reason.
-    Unknown(&'static str),
-}
 
 /// Finds the master: the recorded one if it is still the same process, otherwise the cache that has its data.
 pub(super) fn find_master(view: &View<'_>) -> MasterState {

@@ -15,6 +15,7 @@ mod action;
 mod completeness;
 mod holdings;
 mod leader;
+mod master;
 mod pairing;
 mod plan;
 mod roles;
@@ -29,13 +30,14 @@ use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
 use bloodraven_types::cache_snapshot::SnapshotState;
 use bloodraven_types::{Group, SiteName, Timestamp};
-use leader::MasterState;
 pub use pairing::{Pairing, evaluate_pairing};
 pub use plan::{CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology};
 pub use roles::is_attached;
 pub use staleness::{record_candidate, record_master};
 pub use takeover::{is_vacated, timeout_seconds, vacate_request};
 use view::View;
+
+use crate::master::MasterState;
 
 /// The number of polls in which a former master's clients are disconnected. A Service reacts to label changes with a
 /// delay, so a client may reconnect to the former master.

@@ -7,10 +7,10 @@ use bloodraven_types::{Group, SiteName};
 
 use super::completeness::{is_behind, may_be_ahead};
 use super::holdings::best_replica;
-use super::leader::MasterState;
 use super::plan::{CacheAction, CachePlan, CacheProbe, is_empty, is_ready_replica};
 use super::support::describe_problem;
 use super::view::View;
+use crate::master::MasterState;
 
 /// The status of every site that has a cache.
 pub(super) fn site_statuses(view: &View<'_>, leader: &MasterState) -> Vec<CacheSiteStatus> {

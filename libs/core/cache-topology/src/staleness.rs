@@ -10,11 +10,11 @@ use bloodraven_types::cache::{CacheSiteRole, DragonflyStatus, StaleReason};
 
 use super::completeness::{is_larger_than_master, may_be_ahead};
 use super::holdings::{has_far_more_keys, may_lose_data};
-use super::leader::MasterState;
 use super::plan::is_empty;
 use super::roles::is_replica_of;
 use super::takeover::unconfirmed_attempt_time;
 use super::view::{StaleSites, View};
+use crate::master::MasterState;
 
 /// How long an unconfirmed takeover may still complete and make its target a master.
 const LATE_TAKEOVER_WINDOW: Duration = Duration::from_secs(300);

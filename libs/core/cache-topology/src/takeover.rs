@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::run::deadlines;
-use bloodraven_group::view::primary;
+use bloodraven_group::{deadlines, primary};
 use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::CacheRole;
 use bloodraven_types::{ConfigDuration, Group, SiteName, StepState, Timestamp};

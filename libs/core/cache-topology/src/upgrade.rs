@@ -13,7 +13,7 @@ use bloodraven_types::cache_snapshot::{CacheSnapshot, SnapshotState};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, SiteName};
 
-use super::leader::MasterState;
+use crate::master::MasterState;
 
 /// The site of the master that the claim's holder is upgrading. Other tools claim this kind without a site, and need
 /// the caches left alone.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole};
 use bloodraven_types::{EventReason, SiteName};
 
-use super::leader::MasterState;
 use super::plan::{Anomaly, CachePlan, CacheProbe, CacheTopology};
 use super::staleness::may_attach;
 use super::view::View;
+use crate::master::MasterState;
 
 /// How long a cache may take to become a replica before a warning Event is emitted. Dragonfly exits after a takeover,
 /// and its supervisor needs time to restart it.

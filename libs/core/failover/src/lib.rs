@@ -9,7 +9,6 @@
 //! This crate uses no clock, I/O, randomness or async. The caller passes in `now` and any new ids. Crash recovery calls
 //! the same functions again, because all the state they need is in the object.
 
-pub mod automation_hold;
 pub mod checks;
 pub mod emergency;
 pub mod planned;

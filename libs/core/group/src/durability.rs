@@ -23,6 +23,7 @@
 mod counts;
 mod opening;
 mod reported;
+pub mod spare_ackers;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, ReclonePhase, RecoveryState};

@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use crate::interval::MAXIMUM_SEQUENCE_NUMBER;
+use crate::limits::MAXIMUM_SEQUENCE_NUMBER;
 use crate::tag::TagError;
 
 /// Why two numbers are not an interval of sequence numbers.

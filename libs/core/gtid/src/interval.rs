@@ -1,9 +1,7 @@
 //! Sorted, disjoint intervals of sequence numbers: the algebra of one transaction source.
 
 use crate::error::IntervalError;
-
-/// The highest sequence number a server assigns: 2^63 - 2.
-pub const MAXIMUM_SEQUENCE_NUMBER: u64 = 9_223_372_036_854_775_806;
+use crate::limits::MAXIMUM_SEQUENCE_NUMBER;
 
 /// An inclusive range of sequence numbers. Each value satisfies `1 <= start <= end <= MAXIMUM_SEQUENCE_NUMBER`, so
 /// `end + 1` and `start - 1` never wrap.

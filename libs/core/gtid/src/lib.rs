@@ -39,13 +39,14 @@
 
 mod error;
 mod interval;
+mod limits;
 mod parse;
 mod set;
 mod tag;
 mod text;
 
 pub use error::{IntervalError, ParseGtidError};
-pub use interval::MAXIMUM_SEQUENCE_NUMBER;
+pub use limits::MAXIMUM_SEQUENCE_NUMBER;
 pub use parse::parse_uuid;
 pub use set::GtidSet;
 pub use tag::{Tag, TagError};

@@ -8,11 +8,12 @@
 //! (report B38). A running replication thread does not prove that the source is alive; a recent heartbeat does
 //! (report B36).
 
+pub mod host_silence;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_group::durability;
-use bloodraven_group::view::gtids;
+use bloodraven_group::{durability, gtids};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
@@ -20,7 +21,7 @@ use bloodraven_types::group::{GroupSpec, SiteSpec, SiteStatus};
 use bloodraven_types::observation::{Channel, ServerObservation};
 use bloodraven_types::{ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
 
-use super::host_silence::HostState;
+use self::host_silence::HostState;
 
 /// The number of consecutive healthy probes before a replica counts as replicating.
 const REPLICATING_PROBE_THRESHOLD: u32 = 2;
@@ -528,4 +529,10 @@ fn alive(site: &SiteSpec, detail: String) -> PrimaryState {
 
 fn has_state(detector: &SiteDetector, state: SiteState) -> bool {
     detector.status.state == state
+}
+
+/// How long a state must last before it is acted on, the same as for an unreachable site. By then, probes from before
+/// the end of a run have completed.
+pub fn debounce_period(spec: &GroupSpec) -> Duration {
+    spec.poll_interval.get() * spec.failure_threshold
 }

@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use bloodraven_group::history;
 use bloodraven_group::names::format_name_list;
-use bloodraven_group::view::primary;
+use bloodraven_group::{history, primary};
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::{Group, SiteName, Timestamp};
 
 /// If a lock's holder is unknown, administrators are killed only if the lock outlives the other sessions by this long.

@@ -5,7 +5,6 @@
 pub mod blocked_primary;
 pub mod detection;
 pub mod fitness;
-pub mod host_silence;
 pub mod kills;
 pub mod last_working;
 pub mod readers;

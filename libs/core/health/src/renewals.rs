@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_types::{GroupSpec, LeaseDuration};
 
-use super::without_writer::debounce_period;
+use crate::detection::debounce_period;
 
 /// The age of the primary's last renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,7 @@
 
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::run::follow_up;
-use bloodraven_group::standby;
-use bloodraven_group::view::primary;
+use bloodraven_group::{primary, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteStatus;
@@ -18,7 +17,7 @@ pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
                 .iter()
                 .any(|site| site.name == head.as_str() && site.state != SiteState::Unreachable)
         };
-        return standby::head(group).filter(responds).cloned();
+        return primary::head(group).filter(responds).cloned();
     }
     let mut writable = sites.iter().filter(|site| site.state == SiteState::Writable);
     let first = writable.next()?;

@@ -17,9 +17,9 @@ use bloodraven_group::run::follow_up;
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{Group, GroupSpec, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 
-use crate::detection::{LastPrimary, PrimaryState, SiteDetector};
+use crate::detection::{LastPrimary, PrimaryState, SiteDetector, debounce_period};
 
 /// The time reserved for the re-assert, which either succeeds quickly or not at all.
 const REASSERT_GRACE_PERIOD: Duration = Duration::from_secs(3);
@@ -48,12 +48,6 @@ fn is_owned(group: &Group) -> bool {
         Claim::Other { kind, .. } => kind != ClaimKind::Recovery,
         Claim::Planned { .. } | Claim::Held { .. } => true,
     }
-}
-
-/// How long a state must last before it is acted on, the same as for an unreachable site. By then, probes from before
-/// the end of a run have completed.
-pub fn debounce_period(spec: &GroupSpec) -> Duration {
-    spec.poll_interval.get() * spec.failure_threshold
 }
 
 /// The loss to report after a write outage of `lasting`. `None` if there is no outage, if the re-assert may still

@@ -4,7 +4,7 @@ use bloodraven_types::cache::{CacheEngine, CachePhase};
 use bloodraven_types::{Group, SiteName, kubectl, plugin};
 
 use crate::finding::Finding;
-use crate::group::Objects;
+use crate::objects::Objects;
 
 /// The Dragonfly flag that stops a replica from syncing with a master that restarted without its data.
 pub const BREAK_ON_RESTART: &str = "break_replication_on_master_restart";

@@ -1,8 +1,7 @@
 //! Checks that acknowledged writes have a second copy, or that the group has chosen to do without one.
 
-use bloodraven_group::durability;
 use bloodraven_group::fitness::{self, code};
-use bloodraven_group::view::primary;
+use bloodraven_group::{durability, primary};
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, kubectl, plugin};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_types::inspection::ServerSettings;
 use bloodraven_types::inspection::query::VARIABLES;
-pub use bloodraven_types::inspection::query::{Row, Table};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
+pub use bloodraven_types::sql::result::{Row, Table};
 use bloodraven_types::sql::{KILL_ROLE, quoted, system_schemas};
 
 use crate::role::{AccountSpec, Role};

@@ -24,6 +24,7 @@ mod guard;
 mod hardening;
 mod identity;
 mod mark;
+mod objects;
 mod plan;
 mod product;
 mod remedies;
@@ -41,11 +42,10 @@ pub use caches::BREAK_ON_RESTART;
 pub use external_dns::ExternalDns;
 pub use facts::{Account, FactsError, Guard, Row, Server, Table, fact_queries};
 pub use finding::{Finding, Severity, without_repeated_problems, worst_severity};
-pub use group::{
-    LookupError, Objects, Pods, check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon,
-};
+pub use group::{check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon};
 pub use guard::statements as guard_statements;
 pub use hardening::{Exposure, check_account_hardening, check_exposure};
+pub use objects::{LookupError, Objects, Pods};
 pub use plan::{Action, Need, Stage, Step, steps};
 pub use product::{PRODUCT_QUERY, unsupported_reason};
 pub use role::{AccountSpec, Role};

@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::annotation;
-use crate::group::Group;
 use crate::time::{ConfigDuration, Timestamp};
 
 /// The holder of the claim while a restore replaces the sites' data. All restores share it, so that a later one can
@@ -279,13 +278,6 @@ impl Operation {
             plan: None,
             instructions: Vec::new(),
         }
-    }
-
-    /// The group's latest operation of this kind.
-    pub fn latest(group: &Group, kind: OperationKind) -> Option<&Self> {
-        let backup = group.status.backup.as_deref()?;
-        let mut operations = backup.operations.iter().chain(backup.table_restore.as_deref());
-        operations.find(|operation| operation.kind == kind)
     }
 
     /// Whether the operation has not ended.

@@ -1,8 +1,6 @@
 //! Facts: the observations and results that controllers report to the status writer. A fact is only a hint until it is
 //! recorded in the status.
 
-use std::fmt;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +11,7 @@ use crate::emergency::{
 use crate::enums::{Reason, StepState, WaitReason, Warning};
 use crate::ids::{ServerUuid, SiteName};
 use crate::record::TakeoverMethod;
+use crate::session::NamedSession;
 use crate::time::Timestamp;
 
 /// A report about a run.
@@ -166,19 +165,6 @@ pub struct Fenced {
     /// The target's state, if it already had exactly the fenced GTID set when it was probed after the fence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_caught_up: Option<CaughtUp>,
-}
-
-/// A MySQL session, described for an administrator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct NamedSession {
-    /// The connection ID.
-    pub id: u64,
-    /// The session's user name.
-    pub user: String,
-    /// The session's lock or activity.
-    #[serde(default)]
-    pub what: String,
 }
 
 /// A step failed.
@@ -393,18 +379,6 @@ pub struct Published {
     pub label_error: Option<String>,
     /// When the update was attempted.
     pub attempt_time: Timestamp,
-}
-
-/// `session 12 of batch: UPDATE`.
-impl fmt::Display for NamedSession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "session {} of {}", self.id, self.user)?;
-        if self.what.is_empty() {
-            Ok(())
-        } else {
-            write!(f, ": {}", self.what)
-        }
-    }
 }
 
 impl Fact {

@@ -47,6 +47,7 @@ pub mod run;
 pub mod runbook;
 pub mod schedule;
 pub mod scheduled_failover;
+pub mod session;
 pub mod source;
 pub mod sql;
 pub mod taints;

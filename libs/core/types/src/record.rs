@@ -7,9 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::enums::{DeferReason, OnSyncTimeout, Outcome, Phase, Reason, StepState, WaitReason, Warning};
-use crate::fact::NamedSession;
-use crate::group::{FENCE_GRACE, MAX_LAG_AT_FENCE};
 use crate::ids::{Revision, RunId, ServerUuid, SiteName};
+use crate::session::NamedSession;
 use crate::time::{ConfigDuration, Timestamp};
 
 /// A planned failover, as recorded in the group's status.
@@ -401,3 +400,9 @@ pub struct RunResult {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }
+
+/// The default of `spec.plannedFailover.fenceGrace`.
+pub const FENCE_GRACE: ConfigDuration = ConfigDuration::seconds(2);
+
+/// The default of `spec.plannedFailover.maxLagAtFence`.
+pub const MAX_LAG_AT_FENCE: ConfigDuration = ConfigDuration::seconds(10);

@@ -1,6 +1,7 @@
 //! Writing and reading MySQL statements.
 
 pub mod grants;
+pub mod result;
 pub mod summary;
 pub mod tokens;
 

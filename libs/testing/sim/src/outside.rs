@@ -1,6 +1,6 @@
 //! The server outside the group, which a standby follows.
 
-use bloodraven_group::standby;
+use bloodraven_group::primary;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ServerObservation;
 use bloodraven_types::SiteName;
@@ -20,7 +20,7 @@ impl WorldState {
         source.super_read_only = seen.super_read_only || is_mistaken;
         source.is_replica = !seen.channels.is_empty();
         let executed: GtidSet = seen.gtid_executed.parse().unwrap_or_default();
-        let head = standby::head(self.api.group()).and_then(|head| self.servers.get(head));
+        let head = primary::head(self.api.group()).and_then(|head| self.servers.get(head));
         source.gtid_executed = match head {
             Some(head) if self.has_mutant(Mutant::SourceNotCompared) => {
                 let received = head.channels.iter().map(|channel| &channel.received);

@@ -21,10 +21,10 @@ pub(super) async fn verify(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
 async fn wait_for_success(group: &ComposeGroup<'_>, kind: OperationKind) -> anyhow::Result<()> {
     let ended = group
         .wait_until(kind.label(), |group| {
-            Operation::latest(group, kind).is_some_and(|last| !last.is_running())
+            group.latest_operation(kind).is_some_and(|last| !last.is_running())
         })
         .await?;
-    let Operation { phase, message, .. } = Operation::latest(&ended, kind).context("the operation is gone")?;
+    let Operation { phase, message, .. } = ended.latest_operation(kind).context("the operation is gone")?;
     ensure!(*phase == OperationPhase::Succeeded, "the {kind} failed: {message}");
     println!("{kind}: {message}");
     Ok(())

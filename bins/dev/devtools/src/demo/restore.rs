@@ -16,7 +16,7 @@ use bloodraven_stack::ledger_report::ordered::{Clients, Snapshot, Tables, Transa
 use bloodraven_stack::{Stack, StackOptions, Storage};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_types::backup::{Operation, OperationKind};
+use bloodraven_types::backup::OperationKind;
 use mysql_async::prelude::Queryable as _;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
@@ -285,7 +285,9 @@ impl Scenario<'_> {
     async fn find_drop(&self, arguments: &[&str]) -> Result<String> {
         let output = self.run_plugin("restore", arguments).await?;
         let group = self.stack.read_group().await?;
-        let plan = Operation::latest(&group, OperationKind::DryRun).and_then(|operation| operation.plan.clone());
+        let plan = group
+            .latest_operation(OperationKind::DryRun)
+            .and_then(|operation| operation.plan.clone());
         let mut listed = plan.context("the dry run has no plan")?.transactions.into_iter();
         let mistake = listed.rfind(|one| one.summary.starts_with("DROP TABLE") && output.contains(&one.gtid));
         Ok(mistake.context("the dry run does not list the DROP")?.gtid)

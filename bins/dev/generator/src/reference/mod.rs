@@ -29,8 +29,8 @@ use bloodraven_types::enums::{
     WaitReason, Warning,
 };
 
+use crate::drift::write_or_compare;
 use crate::files::Files;
-use crate::generated::write_or_compare;
 
 /// The generated file.
 const FILE: &str = "k8s/reference.md";

@@ -29,8 +29,8 @@ const UNPRODUCED_VALUES: &[(&str, &str)] = &[
 ];
 
 /// The test that produces every pair of outcome and reason from its cause. `FACT_BUILDERS` has the facts that it uses.
-const PAIRS: &str = "libs/core/failover/tests/machine/pairs.rs";
-const FACT_BUILDERS: &str = "libs/core/failover/tests/machine/kit/facts.rs";
+const PAIRS: &str = "libs/testing/core-tests/tests/machine/pairs.rs";
+const FACT_BUILDERS: &str = "libs/testing/core-tests/tests/machine/kit/facts.rs";
 
 /// Fails on a pair of outcome and reason that depends on a fact which no controller reports. No user could see that
 /// pair.

@@ -75,7 +75,7 @@ fn is_inherited(line: &str) -> bool {
 }
 
 /// The layer of the directory that contains the crate.
-fn layer_of(package: &Package) -> Option<&'static Layer> {
+pub(crate) fn layer_of(package: &Package) -> Option<&'static Layer> {
     let contains = |layer: &&Layer| layer.directories.iter().any(|directory| is_in(package, directory));
     LAYERS.iter().find(contains)
 }
@@ -131,9 +131,10 @@ fn check_client(member: &Package, layer: &Layer, dependency: &Package) -> Option
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use cargo_metadata::Metadata;
     use serde_json::json;
+
+    use super::*;
 
     /// Builds a sample workspace, with dependencies given as `(from, to, kind)`.
     fn workspace(edges: &[(&str, &str, Option<&str>)]) -> Metadata {

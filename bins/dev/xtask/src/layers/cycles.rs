@@ -1,4 +1,4 @@
-//! Limits the size of import cycles, because files that import each other can only be understood together.
+//! Limits import cycles, because files or modules that import each other can only be understood together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,24 +11,65 @@ const MAX_CYCLE_FILES: usize = 4;
 /// The imports of each file of a crate, as paths below the crate: `layers::check`.
 type Imports = BTreeMap<String, Vec<String>>;
 
-/// Reports a crate's oversized import cycles. `source` is its `src` directory.
-pub(crate) fn problems(name: &str, source: &Path) -> anyhow::Result<Vec<String>> {
+/// Reports a crate's oversized cycles of files and, if it `is_deployed`, all cycles of its top-level modules. `source` is its
+/// `src` directory.
+pub(crate) fn problems(name: &str, source: &Path, is_deployed: bool) -> anyhow::Result<Vec<String>> {
     let mut files = Imports::new();
-    read_directory(source, "", &mut files)?;
-    let reached: BTreeMap<_, _> = files.keys().map(|file| (file, reached_from(file, &files))).collect();
-    let cycle = |(file, there): (&&String, &BTreeSet<&String>)| -> Vec<String> {
-        let leads_back = |other: &&&String| reached.get(**other).is_some_and(|back| back.contains(*file));
-        there.iter().filter(leads_back).map(ToString::to_string).collect()
-    };
-    let cycles: BTreeSet<Vec<String>> = reached.iter().map(cycle).collect();
-    let too_large = cycles.into_iter().filter(|cycle| cycle.len() > MAX_CYCLE_FILES);
-    let describe = |cycle: Vec<String>| {
+    // A crate may consist of tests.
+    if source.is_dir() {
+        read_directory(source, "", &mut files)?;
+    }
+    let too_large = cycles(&files).into_iter().filter(|cycle| cycle.len() > MAX_CYCLE_FILES);
+    let mut found = Vec::from_iter(too_large.map(|cycle| {
         let (number, files) = (cycle.len(), cycle.join(", "));
         format!(
             "{name}: {number} files form an import cycle (limit {MAX_CYCLE_FILES}); move the shared items to a separate file: {files}"
         )
+    }));
+    if is_deployed {
+        // A binary's root exports nothing.
+        let root = std::fs::read_to_string(source.join("lib.rs")).unwrap_or_default();
+        found.extend(cycles(&top_level_imports(&files, &root)).into_iter().map(|cycle| {
+            let modules = cycle.join(", ");
+            format!("{name}: these modules import each other; move what they share into a module below them: {modules}")
+        }));
+    }
+    Ok(found)
+}
+
+fn cycles(files: &Imports) -> BTreeSet<Vec<String>> {
+    let reached: BTreeMap<_, _> = files.keys().map(|file| (file, reached_from(file, files))).collect();
+    let cycle = |(file, there): (&&String, &BTreeSet<&String>)| -> Vec<String> {
+        let leads_back = |other: &&&String| reached.get(**other).is_some_and(|back| back.contains(*file));
+        there.iter().filter(leads_back).map(ToString::to_string).collect()
     };
-    Ok(too_large.map(describe).collect())
+    reached.iter().map(cycle).filter(|cycle| cycle.len() > 1).collect()
+}
+
+/// The imports between the top-level modules. An item that the crate's `root` re-exports counts for the module that defines it.
+fn top_level_imports(files: &Imports, root: &str) -> Imports {
+    let statements = root
+        .split("\npub use ")
+        .skip(1)
+        .filter_map(|rest| rest.split(';').next());
+    let exported = Vec::from_iter(statements.flat_map(leaves));
+    let top_level = |path: &str| {
+        let first = path.split("::").nth(1)?;
+        let is_module = files.contains_key(&format!("::{first}"));
+        let export = exported
+            .iter()
+            .find(|export| !is_module && export.ends_with(&format!("::{first}")));
+        let module = export.and_then(|export| export.split("::").next());
+        Some(format!("::{}", module.unwrap_or(first)))
+    };
+    let mut modules = Imports::new();
+    for (file, imports) in files {
+        if let Some(module) = top_level(file).filter(|_| !file.ends_with("::tests")) {
+            let imported = imports.iter().filter_map(|path| top_level(path));
+            modules.entry(module).or_default().extend(imported);
+        }
+    }
+    modules
 }
 
 fn read_directory(dir: &Path, above: &str, files: &mut Imports) -> anyhow::Result<()> {
@@ -119,5 +160,22 @@ mod tests {
         let text = "\nuse crate::{a::{One, Two}, e};\nuse super::f::Four;\npub use crate::{\ng::Five,\n};\n// May use crate::h;\ni::six();";
         let expected = ["::a::One", "::a::Two", "::e", "::b::f::Four", "::b::c::i::six"];
         assert_eq!(imports("::b::c", text), expected);
+    }
+
+    /// Modules that import each other are found although no two files do, also through a re-export of the root.
+    #[test]
+    fn cycles_of_modules_are_found() {
+        let files = [
+            ("::a", ""),
+            ("::a::x", "::b::Y"),
+            ("::b", ""),
+            ("::b::z", "::Item"),
+            ("::c", "::a::x::X"),
+        ];
+        let files = Imports::from(files.map(|(file, import)| (file.to_owned(), vec![import.to_owned()])));
+        assert_eq!(cycles(&files).len(), 0);
+        assert_eq!(cycles(&top_level_imports(&files, "")).len(), 0);
+        let found = cycles(&top_level_imports(&files, "\npub use a::{Item, Other};"));
+        assert_eq!(Vec::from_iter(found), [["::a", "::b"]]);
     }
 }

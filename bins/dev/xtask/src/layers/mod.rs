@@ -1,11 +1,10 @@
-//! `cargo xtask layers`: rejects dependencies that violate the architecture's layers, and large import cycles.
+//! `cargo xtask layers`: rejects dependencies that violate the architecture's layers, and import cycles.
 
 mod check;
 mod cycles;
 mod table;
 
 use anyhow::{Context, bail};
-
 use bloodraven_tasks::Workspace;
 
 use crate::metadata::{self, Graph};
@@ -28,7 +27,12 @@ pub(crate) fn run(workspace: &Workspace) -> anyhow::Result<()> {
         let path = member.manifest_path.as_std_path();
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
         problems.extend(check::manifest_problems(&member.name, &text));
-        problems.extend(cycles::problems(&member.name, &path.with_file_name("src"))?);
+        let is_deployed = check::layer_of(member).is_some_and(|layer| layer.name != table::DEVELOPMENT);
+        problems.extend(cycles::problems(
+            &member.name,
+            &path.with_file_name("src"),
+            is_deployed,
+        )?);
     }
     if problems.is_empty() {
         println!("{} crates checked, no layering violations", graph.members().len());

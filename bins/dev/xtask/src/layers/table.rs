@@ -63,8 +63,13 @@ pub(crate) const OWN_RULES: &[(&str, &[&str])] = &[
     // The order within the core.
     ("types", &[]),
     ("gtid", &[]),
-    ("prerequisites", &["failover", "types", "gtid"]),
-    ("archive", &["failover", "types", "gtid"]),
+    ("cache-topology", &["group", "types", "gtid"]),
+    ("lease", &["group", "types", "gtid"]),
+    ("archive", &["group", "types", "gtid"]),
+    ("health", &["cache-topology", "group", "types", "gtid"]),
+    ("failover", &["health", "cache-topology", "group", "types", "gtid"]),
+    ("reconcile", &["health", "cache-topology", "group", "types", "gtid"]),
+    ("prerequisites", &["core"]),
     // Adapters implement the ports, and must not get the decisions through them.
     ("ports", &["types", "gtid"]),
     ("bucket", &["archive", "ports", "types", "gtid"]),

@@ -1,7 +1,5 @@
 //! `cargo xtask sim`: builds an optimised simulator and runs it.
 
-pub(crate) mod level;
-
 use std::ffi::OsStr;
 use std::process::Command;
 

@@ -13,6 +13,7 @@ mod changed;
 mod junit;
 mod level;
 mod nextest;
+mod simulation;
 mod stacks;
 
 use std::path::PathBuf;
@@ -23,11 +24,11 @@ use anyhow::{Context, bail};
 use bloodraven_server_binaries::Part;
 use bloodraven_tasks::cli::{Level, Test};
 use bloodraven_tasks::{LongTests, SITUATIONS_VARIABLE, Workspace};
+pub(crate) use level::{Count, Selection};
+use level::{LEVELS, title};
 
 use crate::helper;
 use crate::prepare::{Build, Prerequisites, prepare};
-pub(crate) use level::{Count, Selection};
-use level::{LEVELS, title};
 
 /// Runs the levels and prints a summary. Fails if a test failed or a level could not run.
 pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
@@ -55,7 +56,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
         println!(
             "`cargo xtask test --all` adds the other tests on real servers, with the kill and freeze matrices, and runs \
              {} simulation seeds and every mutant",
-            crate::sim::level::total_seeds()
+            simulation::total_seeds()
         );
     }
     if total.failed > 0 {
@@ -103,7 +104,7 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         let count = match level {
             Level::Unit | Level::Lab if nextest => nextest::run(workspace, level, selection),
             Level::Unit | Level::Lab | Level::Doc => cargo_test::run(workspace, level, selection),
-            Level::Simulation => crate::sim::level::run(workspace, selection),
+            Level::Simulation => simulation::run(workspace, selection),
         };
         if level == Level::Lab {
             helper::prune_labs(workspace)?;

@@ -14,7 +14,7 @@ mod session;
 use anyhow::{Result, bail};
 use bloodraven_archive::{can_cancel, running_operation};
 use bloodraven_types::annotation::CANCEL_BACKUP_OPERATION;
-use bloodraven_types::backup::{Operation, OperationKind, OperationPhase};
+use bloodraven_types::backup::{OperationKind, OperationPhase};
 use clap::Args;
 
 use self::session::{Session, Stop, new_id};
@@ -143,7 +143,7 @@ async fn cancel(session: &mut Session<'_>, kind: OperationKind) -> Result<u8> {
         }
         session.poll_archiver().await?;
     }
-    match Operation::latest(&session.group, kind).filter(|latest| latest.id == id) {
+    match session.group.latest_operation(kind).filter(|latest| latest.id == id) {
         Some(ended) if ended.phase == OperationPhase::Succeeded => {
             bail!(Stop::refused(format!(
                 "not canceled: {kind} {id} has already succeeded"

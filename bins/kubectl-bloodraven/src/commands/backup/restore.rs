@@ -311,7 +311,7 @@ async fn submit(
         }
         session.poll_archiver().await?;
     }
-    let latest = Operation::latest(&session.group, kind);
+    let latest = session.group.latest_operation(kind);
     if !latest.is_some_and(|latest| latest.id == request.id || is_same(latest, &request)) {
         bail!(Stop::refused(
             "not restored: a different restore was requested after the dry run; check the group's status"

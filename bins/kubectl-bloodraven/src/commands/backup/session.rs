@@ -105,7 +105,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn latest_id(&self, kind: OperationKind) -> Option<String> {
-        Operation::latest(&self.group, kind).map(|latest| latest.id.clone())
+        self.group.latest_operation(kind).map(|latest| latest.id.clone())
     }
 
     /// Whether a request for a backup or a verification waits for the running one.
@@ -179,7 +179,9 @@ impl<'a> Session<'a> {
         // Only a dry run has no worker that outlives the archiver.
         let limit = if is_dry_run { ARCHIVER_TIMEOUT } else { OUTAGE_TIMEOUT };
         let (mut shown, mut shown_at, mut idle) = (None, Instant::now(), Duration::ZERO);
-        while let Some(operation) = Operation::latest(&self.group, kind)
+        while let Some(operation) = self
+            .group
+            .latest_operation(kind)
             .filter(|latest| latest.id == id)
             .cloned()
         {

@@ -87,7 +87,7 @@ impl State {
             Vec::from_iter(
                 OperationKind::ALL
                     .iter()
-                    .filter_map(|kind| Operation::latest(&self.group(), *kind).cloned()),
+                    .filter_map(|kind| self.group().latest_operation(*kind).cloned()),
             ),
         );
         for mut operation in operations.into_iter().filter(Operation::is_running) {

@@ -5,7 +5,7 @@ mod schedule;
 
 use std::time::Duration;
 
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_health::status::availability::ranked_candidates;
 use bloodraven_types::Timestamp;
 use bloodraven_types::annotation::PlannedFailoverRequest;

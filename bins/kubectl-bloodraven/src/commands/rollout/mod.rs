@@ -15,8 +15,8 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use bloodraven_cache_topology::vacate_request;
+use bloodraven_group::claimant::Claimant;
 use bloodraven_group::encryption::rotation_mark;
-use bloodraven_group::ownership::claimant::Claimant;
 use bloodraven_types::annotation::{ROTATING_KEYRING, VACATE_CACHE};
 use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState, kubectl};
 use clap::Args;

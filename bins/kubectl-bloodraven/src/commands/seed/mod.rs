@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use bloodraven_group::fitness;
-use bloodraven_group::ownership::claimant::Claimant;
+use bloodraven_group::claimant::Claimant;
 use bloodraven_group::site_data::has_discarded_data;
 use bloodraven_group::standby::{self, SEED_CLAIM_HOLDER};
 use bloodraven_group::view::recorded;
 use bloodraven_group::view::work::active_reclone;
+use bloodraven_group::{fitness, primary};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql_admin::query;
 use bloodraven_prerequisites::{Severity, guard_statements};
@@ -122,7 +122,7 @@ pub(crate) async fn run(server: &ApiServer, options: &Seed) -> anyhow::Result<u8
         server,
         options,
         group: &group,
-        head: standby::head(&group)
+        head: primary::head(&group)
             .and_then(|head| group.site(head))
             .context("the group has no head")?,
         login: login.credentials_for(&group, &options.access)?,
@@ -228,7 +228,7 @@ impl Seeding<'_> {
         let claimed = claim::acquire(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
         let (claimed, _) = claimed?;
         let closed = async {
-            let is_same = standby::is_head(&claimed, &self.head.name) && claimed.spec.source == group.spec.source;
+            let is_same = primary::is_head(&claimed, &self.head.name) && claimed.spec.source == group.spec.source;
             ensure!(is_same, "the group has changed meanwhile");
             self.close_and_try(&mut head, dump.as_ref()).await
         };

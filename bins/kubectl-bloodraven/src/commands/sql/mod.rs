@@ -9,8 +9,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use bloodraven_group::standby;
-use bloodraven_group::view::primary;
+use bloodraven_group::{primary, standby};
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, plugin};

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use bloodraven_prerequisites::Table;
-use bloodraven_types::inspection::query::Row;
 use bloodraven_types::source::accounts::parse_grants;
 use bloodraven_types::sql::quoted;
+use bloodraven_types::sql::result::Row;
 use bloodraven_types::{ServerUuid, SiteName};
 
 use crate::servers::client::{Client, Refusal, Target};

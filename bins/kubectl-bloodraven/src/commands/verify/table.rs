@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bloodraven_mysql_admin::table::rows::{Column, row_hash};
-use bloodraven_types::inspection::query::Row;
+use bloodraven_types::sql::result::Row;
 use bloodraven_types::sql::{identifier, quoted};
 
 use super::session::{QUERY_TIMEOUT, Session, first, text};

@@ -2,7 +2,7 @@
 
 use bloodraven_failover::planned::describe_unknown_site;
 use bloodraven_group::ownership::claim;
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_health::status::availability::unavailability;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};

@@ -1,7 +1,6 @@
 //! Describes how many copies a group's writes have.
 
-use bloodraven_group::durability;
-use bloodraven_group::view::primary;
+use bloodraven_group::{durability, primary};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName};

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::view::primary;
-use bloodraven_group::{fitness, standby};
+use bloodraven_group::{fitness, primary, standby};
 use bloodraven_health::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
 use bloodraven_types::{Group, SiteState, Timestamp, plugin};
 

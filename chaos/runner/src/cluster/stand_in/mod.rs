@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use self::faults::Experiment;
 use super::group::{POLL_INTERVAL, STEP_TIMEOUT};
 use super::{connect, objects};
-use crate::observer::now;
+use crate::clock::now;
 
 const KINDS: [&str; 3] = ["NetworkChaos", "PodChaos", "StressChaos"];
 /// The environment variable that names the directory of Chaos Mesh's own CRDs.

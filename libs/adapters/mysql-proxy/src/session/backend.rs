@@ -16,8 +16,8 @@ use crate::former_ids::Claim;
 use crate::login_checks::Verdict;
 use crate::metric;
 use crate::mutex::lock;
-use crate::nested::Pass;
 use crate::options::Primary;
+use crate::shared::nested::Pass;
 use crate::shared::{Registration, Shared, superseded};
 use crate::upstream::{Credentials, Upstream};
 

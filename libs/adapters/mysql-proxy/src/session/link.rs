@@ -16,9 +16,9 @@ use crate::catalog::{self, sees_own_triggers};
 use crate::client_login::ID_ATTRIBUTE;
 use crate::error::{Error, MUST_CHANGE_PASSWORD, UNKNOWN_ERROR};
 use crate::mutex::lock;
-use crate::nested::Activity;
 use crate::options::Primary;
 use crate::shared::Registration;
+use crate::shared::nested::Activity;
 use crate::upstream::{PRIMARY_COLUMNS, Reply, Upstream, command, query, text_columns, verify_primary};
 
 const ENABLE_TRACKERS: &str = "SET SESSION session_track_system_variables = '*', session_track_schema = ON, \

@@ -1,7 +1,7 @@
 //! Lists and kills application sessions.
 
 use bloodraven_ports::{ApplicationSession, DatabaseError, KillResult, KillScope};
-use bloodraven_types::fact::NamedSession;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::sql::KILL_ROLE;
 
 use super::MysqlSession;

@@ -14,10 +14,10 @@ use bloodraven_ports::{
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::applier_error::ApplierError;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
 use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
@@ -25,12 +25,10 @@ use tokio::time::Instant;
 use super::MysqlSession;
 use super::role_lock::release_statement;
 use crate::blockers::{self, LOCKS_QUERY, STATEMENTS_QUERY};
-use crate::examine;
 use crate::guard::{self, RESTART_EVENT_SCHEDULER};
-use crate::proxies;
 use crate::rows::{self, OBSERVATION_QUERY, ResultSets, RowParseError, column, only_row, parse_column};
-use crate::semi_sync;
 use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, ROLE_LOCK, Statement, quoted};
+use crate::{examine, proxies, semi_sync};
 
 const GTID_EXECUTED_QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.gtid_executed AS gtid_executed";
 

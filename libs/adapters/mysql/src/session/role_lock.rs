@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_ports::{ApplicationSession, DatabaseError, KillScope, RoleLockAcquired};
-use bloodraven_types::fact::NamedSession;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::sql::KILL_ROLE;
 use tokio::time::Instant;
 

@@ -3,13 +3,13 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bloodraven_ports::{DatabaseError, SecretAge};
-use bloodraven_types::inspection::query::{self, CHANNELS_QUERY, ParseSettingsError, Table};
+use bloodraven_types::inspection::query::{self, CHANNELS_QUERY, ParseSettingsError};
 use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
+use bloodraven_types::sql::result::Table;
 use mysql_async::Row;
 
 use super::MysqlSession;
-use crate::administrator::row_to_text;
-use crate::rows::{ResultSets, RowParseError, column, rows};
+use crate::rows::{ResultSets, RowParseError, column, row_to_text, rows};
 use crate::statement::Statement;
 
 /// Enough events to include the first transaction, whose `xid` distinguishes one history from another.

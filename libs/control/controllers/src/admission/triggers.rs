@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_failover::planned::triggers;
 use bloodraven_group::ownership::hold::is_revoked;
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_ports::{Clock, GroupStore, SitePod, StoreError};
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};

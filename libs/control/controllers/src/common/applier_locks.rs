@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_health::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
-use bloodraven_types::fact::NamedSession;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::{Group, SiteName};
 
 use crate::common::kills::{self, EXIT_POLL_INTERVAL, Kills};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bloodraven_health::kills::{KillReason, Obstacle};
 use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Locked, Ports};
 use bloodraven_types::Group;
-use bloodraven_types::fact::NamedSession;
+use bloodraven_types::session::NamedSession;
 
 use crate::common::kills::{self, Kills};
 use crate::common::step_context::StepContext;

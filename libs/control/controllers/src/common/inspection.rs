@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness;
-use bloodraven_group::view::primary;
+use bloodraven_group::{fitness, primary};
 use bloodraven_health::fitness::Inspection;
 use bloodraven_health::fitness::rules::Settings;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};

@@ -9,7 +9,7 @@ use bloodraven_ports::{
     ApplicationSession, BlockingSession, Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, KillScope,
     LockWait, Ports,
 };
-use bloodraven_types::fact::NamedSession;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::{EventReason, Group};
 
 use crate::common::step_context::StepContext;

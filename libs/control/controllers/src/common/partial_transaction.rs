@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::view::gtids::executed_or_received;
+use bloodraven_group::gtids::executed_or_received;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ReplicationSource, ServerObservation};
 use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::view::probe_results::{ProbeError, ProbeResult, ProbeResults};
+use bloodraven_group::probe_results::{ProbeError, ProbeResult, ProbeResults};
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::{SiteSpec, SiteStatus};

@@ -9,8 +9,8 @@ use bloodraven_ports::proxy::{PinnedSession, RegisteredProxy};
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession};
 use bloodraven_types::SiteName;
 use bloodraven_types::enums::Check;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::preflight::Finding;
+use bloodraven_types::session::NamedSession;
 
 /// Clients are already paused while the fencer polls, so the interval adds to their pause.
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bloodraven_group::deadlines;
 use bloodraven_group::ownership::claim::{self, NotLive};
-use bloodraven_group::run::deadlines;
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, Ports, StoreError};
 use bloodraven_types::{Group, GroupKey, RunRef, Timestamp};
 

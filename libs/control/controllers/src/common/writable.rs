@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bloodraven_group::durability;
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{
     ApplicationSession, Clock, DatabaseError, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress,

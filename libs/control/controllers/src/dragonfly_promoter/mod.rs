@@ -17,8 +17,7 @@ mod takeover;
 mod topology;
 mod work;
 
-use bloodraven_group::run::deadlines;
-use bloodraven_group::view::probe_results;
+use bloodraven_group::{deadlines, probe_results};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheReport;
 use bloodraven_types::fact::{CacheFailed, Fact};

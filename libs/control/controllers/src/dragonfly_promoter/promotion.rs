@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_cache_topology::{CacheAction, CachePromotionCause, record_candidate, record_master};
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 use bloodraven_ports::{
     Cache, CacheAddress, CacheError, CachePublication, CacheTakeover, Clock, GroupStore, Ports, StoreError,
     TakeoverError,

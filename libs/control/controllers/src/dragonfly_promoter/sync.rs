@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheObservation;
 use bloodraven_types::command::SyncCache;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 use bloodraven_ports::{
     Cache, CacheAddress, CacheLabels, CacheObservation, CachePublication, CacheTakeover, Clock, GroupStore, Ports,
 };

@@ -12,7 +12,8 @@ use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, Ports, ServerAddress, SessionSnapshot, StoreError,
 };
 use bloodraven_types::command::DrainSource;
-use bloodraven_types::fact::{Drained, Fact, NamedSession, StepFailed};
+use bloodraven_types::fact::{Drained, Fact, StepFailed};
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::{Group, Reason};
 use futures::future::join;
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::judge::{self, Grant};
+use bloodraven_group::deadlines;
 use bloodraven_group::names::format_name_list;
 use bloodraven_group::ownership::claim::NotLive;
-use bloodraven_group::run::deadlines;
-use bloodraven_group::view::probe_results::{self, Peers};
+use bloodraven_group::probe_results::{self, Peers};
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, Locked, Ports, ServerObservation,
 };

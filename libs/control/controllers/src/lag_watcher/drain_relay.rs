@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::emergency;
-use bloodraven_group::view::gtids::has_applied_all;
+use bloodraven_group::gtids::has_applied_all;
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Locked, Ports, ServerObservation};

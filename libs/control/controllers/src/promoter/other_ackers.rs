@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::{points_to, primary};
-use bloodraven_group::{durability, fitness};
+use bloodraven_group::view::points_to;
+use bloodraven_group::{durability, fitness, primary};
 use bloodraven_ports::{Authority, Ports, RoleLock, ServerAddress};
 use bloodraven_reconcile::repair::reclone;
 use bloodraven_types::fact::PromotionReach;

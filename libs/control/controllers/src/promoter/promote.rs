@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::judge::{self, GateRefusal, PromotionBinding, TargetState};
 use bloodraven_failover::checks::promotion_writes;
+use bloodraven_group::gtids::executed_or_received;
 use bloodraven_group::ownership::claim::NotLive;
+use bloodraven_group::probe_results::{self, ProbeResults};
 use bloodraven_group::run::sites::SitePair;
-use bloodraven_group::view::gtids::executed_or_received;
-use bloodraven_group::view::probe_results::{self, ProbeResults};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GuardObservation, Locked, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::command::PromoteTarget;

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::{emergency_gate, judge};
+use bloodraven_group::gtids::retrieved_gtid_set;
 use bloodraven_group::ownership::claim;
-use bloodraven_group::view::gtids::retrieved_gtid_set;
-use bloodraven_group::view::probe_results;
+use bloodraven_group::probe_results;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, Locked, Ports, ServerObservation,

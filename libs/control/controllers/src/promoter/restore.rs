@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_group::run::deadlines;
-use bloodraven_group::view::probe_results::ProbeError;
+use bloodraven_group::deadlines;
+use bloodraven_group::probe_results::ProbeError;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, Locked, Ports, ServerObservation};
 use bloodraven_reconcile::replica::changes;

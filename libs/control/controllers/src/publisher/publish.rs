@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_group::fitness;
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
+use bloodraven_group::{fitness, primary};
 use bloodraven_health::status::roles::{self, PublishedRole};
 use bloodraven_ports::{
     Clock, GroupStore, NodeTaints, PodLabels, PodRole, Publication, PublicationError, StaleDecision, StoreError,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::restore::{self, deferred};
-use bloodraven_group::view::{primary, recorded};
-use bloodraven_group::{durability, site_data, standby};
+use bloodraven_group::view::recorded;
+use bloodraven_group::{durability, primary, site_data, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_reconcile::restore::record;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::restore;
-use bloodraven_group::view::primary;
+use bloodraven_group::{primary, restore};
 use bloodraven_ports::{Clock as _, DatabaseSession as _};
 use bloodraven_reconcile::repair::reclone::check_recipient;
 use bloodraven_reconcile::restore::record;

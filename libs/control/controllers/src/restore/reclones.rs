@@ -1,7 +1,7 @@
 //! Reports the reclones that complete a restore. The topology manager carries them out, with or without this process.
 
+use bloodraven_group::primary;
 use bloodraven_group::restore::deferred;
-use bloodraven_group::view::primary;
 use bloodraven_ports::Clock as _;
 use bloodraven_reconcile::repair::reclone;
 use bloodraven_reconcile::restore::record;

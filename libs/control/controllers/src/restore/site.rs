@@ -9,8 +9,8 @@ use bloodraven_ports::{
 };
 use bloodraven_reconcile::replica::changes;
 use bloodraven_reconcile::restore::record;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::{Group, SiteName, SiteSpec};
 
 use super::attempt::{Attempt, Session};

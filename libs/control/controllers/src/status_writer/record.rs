@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::{commands, emergency};
-use bloodraven_group::run::spare_ackers;
+use bloodraven_group::durability::spare_ackers;
 use bloodraven_group::run::step::{Effect, Write};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;

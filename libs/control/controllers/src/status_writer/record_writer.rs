@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bloodraven_failover::planned::absence::{ManagerLiveness, handle_manager_liveness};
 use bloodraven_failover::{commands, needs_holds, needs_ticks, planned, step};
-use bloodraven_group::ownership::claimant::{self, ClaimWatch};
+use bloodraven_group::claimant::{self, ClaimWatch};
 use bloodraven_group::ownership::hold::{HoldWatch, is_revoked};
 use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
 use bloodraven_group::run::step::{Effect, IllegalInput, Input, LogLine, Step, Verdict, Write};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::ownership::claimant::{self, Claimant};
+use bloodraven_group::claimant::{self, Claimant};
 use bloodraven_group::run::step::Input;
 use bloodraven_ports::GroupStore as _;
 use bloodraven_sim::fixture::TARGET;

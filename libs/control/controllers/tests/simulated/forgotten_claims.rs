@@ -1,7 +1,7 @@
 //! A tool takes the claim and is never heard of again, simulated with all controllers running.
 
+use bloodraven_group::claimant::{self, Claimant};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::ownership::claimant::{self, Claimant};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET};
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::group::{ClaimKind, SidecarSpec};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bloodraven_controllers::topology_manager::repair::{
     Blocked, FenceResult, fence_foreign, fence_second_writer, reassert,
 };
+use bloodraven_group::claimant::{ClaimRefusal, ClaimWatch, take};
 use bloodraven_group::ownership::claim::{Claim, holder};
-use bloodraven_group::ownership::claimant::{ClaimRefusal, ClaimWatch, take};
 use bloodraven_group::run::step::Input;
 use bloodraven_lease::change;
 use bloodraven_ports::LeaseStore as _;

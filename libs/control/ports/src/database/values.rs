@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::session::NamedSession;
 
 use super::address::ReplicationSource;
 use super::error::DatabaseError;

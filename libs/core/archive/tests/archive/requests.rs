@@ -6,7 +6,7 @@ use bloodraven_archive::{RequestStep, next_request_step};
 use bloodraven_types::annotation::{BACKUP, CANCEL_BACKUP_OPERATION, RESTORE, RESTORE_DRY_RUN, RESTORE_TABLES};
 use bloodraven_types::backup::OperationKind::{self, Backup, DryRun, Restore};
 use bloodraven_types::backup::OperationPhase::{self, Failed, Running};
-use bloodraven_types::backup::{Operation, RESTORE_CLAIM_HOLDER};
+use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, GroupSpec};
 use bloodraven_types::{ConfigDuration, Group, GroupKey, ObjectUid, ResourceVersion, Timestamp};
@@ -99,7 +99,7 @@ fn invalid_restore_fails() {
             .entry("confirm")
             .or_insert(json!("uid-1"));
         request(&mut group, RESTORE, &fields.to_string());
-        let operation = Operation::latest(&group, Restore).unwrap();
+        let operation = group.latest_operation(Restore).unwrap();
         assert!(
             operation.phase == Failed && operation.message.contains(problem),
             "{operation:?}"
@@ -145,7 +145,7 @@ fn restore_that_discards_data_can_only_be_superseded() {
 fn installed_restore_cannot_be_cancelled() {
     let mut group = group();
     request(&mut group, RESTORE, &confirmed("a"));
-    let marker = bloodraven_archive::operation_uuid(&group, Operation::latest(&group, Restore).unwrap());
+    let marker = bloodraven_archive::operation_uuid(&group, group.latest_operation(Restore).unwrap());
     let installed = json!({"marker": marker, "epoch": 1, "startTime": at(0), "completionTime": at(1)});
     group.status.restore = serde_json::from_value(installed).unwrap();
     request(&mut group, CANCEL_BACKUP_OPERATION, "a");
@@ -188,7 +188,7 @@ fn confirmed(id: &str) -> String {
 }
 
 fn state(group: &Group, kind: OperationKind) -> (&str, OperationPhase) {
-    let operation = Operation::latest(group, kind).unwrap();
+    let operation = group.latest_operation(kind).unwrap();
     (&operation.id, operation.phase)
 }
 

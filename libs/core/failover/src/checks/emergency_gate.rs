@@ -1,7 +1,7 @@
 //! The gate of an emergency failover: the last check before its target is made writable.
 
-use bloodraven_group::view::gtids::executed_or_received;
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::gtids::executed_or_received;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_group::{fitness, site_data};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::CandidateStatus;
@@ -11,7 +11,6 @@ use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use crate::checks::judge;
-use crate::emergency;
 
 /// Checks that the target is still a candidate, and that every site that responds is read-only and has no more
 /// transactions than the survey found. `left_behind` are those that the run has decided to do without.
@@ -70,6 +69,12 @@ fn fetched_origin(group: &Group, site: &SiteName) -> Option<ServerUuid> {
     let run = group.status.emergency.as_deref()?;
     let is_seen = |candidate: &CandidateStatus| candidate.name == *site && candidate.server_uuid.is_some();
     let fetched = group.spec.wait_count().is_none() && run.candidates.iter().any(is_seen);
-    let is_donor = !emergency::has_errant_transactions(group, site) && fitness::is_fit(group, site, SiteJob::Donor);
+    let is_donor = !has_errant_transactions(group, site) && fitness::is_fit(group, site, SiteJob::Donor);
     run.source_server_uuid.filter(|_| fetched && is_donor)
+}
+
+/// Whether the site is known to have errant transactions.
+pub fn has_errant_transactions(group: &Group, site: &SiteName) -> bool {
+    let known = group.status.sites.iter().find(|known| known.name == site.as_str());
+    known.is_some_and(|known| known.divergent_gtid.is_some())
 }

@@ -7,11 +7,9 @@ use std::collections::BTreeMap;
 
 use bloodraven_group::fitness::annotations::pause_advice;
 use bloodraven_group::fitness::must_respond;
+use bloodraven_group::gtids;
+use bloodraven_group::probe_results::{Peers, ProbeResults, classify_peers, find_unresponsive_readers, observation_of};
 use bloodraven_group::run::sites::SitePair;
-use bloodraven_group::view::gtids;
-use bloodraven_group::view::probe_results::{
-    Peers, ProbeResults, classify_peers, find_unresponsive_readers, observation_of,
-};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::{Granted, Waiting};
 use bloodraven_types::group::SiteSpec;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_group::names::format_name_list;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_group::run::sites::SitePair;
-use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{Check, Severity};
 use bloodraven_types::fact::{Granted, Waiting};

@@ -4,8 +4,8 @@
 //! automation hold would leave the group without a writer in a state that the run explains. The run therefore ends
 //! `PromotedUnconfirmed`, and a re-assert or an emergency failover continues with the target's history.
 
-use bloodraven_group::view::gtids::executed_or_received;
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::gtids::executed_or_received;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 

@@ -1,8 +1,8 @@
 //! The gate of a rollback: the last check before the source is made writable again. Only the run's own fence is ever
 //! lifted.
 
-use bloodraven_group::view::gtids::executed_or_received;
-use bloodraven_group::view::probe_results::{self, ProbeResults};
+use bloodraven_group::gtids::executed_or_received;
+use bloodraven_group::probe_results::{self, ProbeResults};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};

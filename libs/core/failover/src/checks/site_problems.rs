@@ -3,8 +3,8 @@
 
 use bloodraven_group::durability;
 use bloodraven_group::fitness::{annotations, blocking_problem, code, is_under_maintenance, merge_problems};
-use bloodraven_group::view::probe_results::{ProbeResults, observation_of};
-use bloodraven_group::view::work::is_primary_terminating;
+use bloodraven_group::primary::is_primary_terminating;
+use bloodraven_group::probe_results::{ProbeResults, observation_of};
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::fitness::rules::Settings;
 use bloodraven_health::fitness::rules::channels::options_statement;

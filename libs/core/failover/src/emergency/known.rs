@@ -289,9 +289,3 @@ pub(super) fn known_source_transactions(group: &Group, run: &EmergencyFailover) 
         .filter_map(|text| text.parse::<GtidSet>().ok());
     sets.fold(GtidSet::new(), |all, set| all.union(&set))
 }
-
-/// Whether the site is known to have errant transactions.
-pub fn has_errant_transactions(group: &Group, site: &SiteName) -> bool {
-    let known = group.status.sites.iter().find(|known| known.name == site.as_str());
-    known.is_some_and(|known| known.divergent_gtid.is_some())
-}

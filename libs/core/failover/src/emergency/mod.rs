@@ -26,8 +26,8 @@ mod survey;
 
 pub use assessment::errant_transactions;
 use bloodraven_group::ownership::claim::has_claim;
+use bloodraven_group::primary::is_replaced_automatically;
 use bloodraven_group::run::step::Verdict;
-use bloodraven_group::view::primary::is_replaced_automatically;
 use bloodraven_group::{restore, standby};
 use bloodraven_health::status::outage;
 use bloodraven_health::status::run_history::{emergency_summary, with_history};
@@ -38,13 +38,14 @@ use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
 use bloodraven_types::{Group, RunId, SiteName, Timestamp};
 pub use choice::{Choice, Selection, choose_target, describe_unpromotable, was_just_promoted};
 pub use choosing::{alternative_candidates, chosen_site};
-pub use known::{has_errant_transactions, waits_for_shutdown};
+pub use known::waits_for_shutdown;
 pub use record::{IllegalInput, Input};
 pub use revoking::are_peers_confirmed_stopped;
 pub use starting::missing_lease_wait;
 pub use survey::surveyed_site;
 
 use self::record::{end_run, illegal_input};
+pub use crate::checks::emergency_gate::has_errant_transactions;
 
 /// Decides how `input` changes `group` at `now`.
 ///

@@ -1,8 +1,7 @@
 //! The start of an emergency failover: the conditions that block it, and the write that takes the claim.
 
 use bloodraven_cache_topology::upgrade::upgraded_site;
-use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
-use bloodraven_group::ownership::forgotten;
+use bloodraven_group::claimant::{self, ClaimRefusal, Claimant, forgotten};
 use bloodraven_group::run::step::{Step, Verdict, Write};
 use bloodraven_group::{durability, history};
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};

@@ -1,7 +1,7 @@
 //! A site's entry in a survey.
 
 use bloodraven_group::durability;
-use bloodraven_group::view::gtids::retrieved_gtid_set;
+use bloodraven_group::gtids::retrieved_gtid_set;
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_types::SiteName;

@@ -1,7 +1,7 @@
 //! Handles a topology manager that is unavailable during a run (PF-DUR-09, PF-ADM-12).
 
+use bloodraven_group::deadlines;
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::deadlines;
 use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
 use bloodraven_group::run::step::{Effect, Step, Verdict, Write};
 use bloodraven_types::annotation::{self, RunSince};

@@ -1,7 +1,7 @@
 //! Creates the initial record and settings of a run, and checks the failover cooldown.
 
-use bloodraven_group::run::deadlines::{self, MAX_HOST_CLOCK_SKEW};
-use bloodraven_group::view::work::is_primary_terminating;
+use bloodraven_group::deadlines::{self, MAX_HOST_CLOCK_SKEW};
+use bloodraven_group::primary::is_primary_terminating;
 use bloodraven_group::{history, standby};
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Settings};

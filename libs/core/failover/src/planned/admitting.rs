@@ -1,11 +1,9 @@
 //! `Admitting`: the run owns nothing and waits for the claim.
 
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::deadlines;
-use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
 use bloodraven_group::run::step::{AdmissionFact, Input, Step, Verdict, Write};
-use bloodraven_group::view::primary;
-use bloodraven_group::{history, standby};
+use bloodraven_group::view::settlement::{Settlement, evaluate_settlement};
+use bloodraven_group::{deadlines, history, primary, standby};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::command::{Command, ProbeGrant};
 use bloodraven_types::enums::OnCooldown;

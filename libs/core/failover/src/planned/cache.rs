@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_cache_topology as cache_topology;
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 use bloodraven_group::run::step::{CacheFact, Effect, Input, Step, Verdict, Write};
 use bloodraven_types::cache::{CachePromotionResult, CacheSiteRole, DragonflyStatus};
 use bloodraven_types::command::{Command, SyncCache, TakeOverCache};

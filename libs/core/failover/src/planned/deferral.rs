@@ -5,9 +5,9 @@
 //!           an update or a restore is running ─► keep waiting        else ─► Admitting, new 2-minute deadline
 //! ```
 
-use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
+use bloodraven_group::primary;
 use bloodraven_group::run::step::{Effect, Input, Step, Verdict};
-use bloodraven_group::view::work;
+use bloodraven_group::view::settlement::{Settlement, evaluate_settlement};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::enums::{DeferReason, OnCooldown};
 use bloodraven_types::record::{Admission, PlannedFailover};
@@ -89,7 +89,7 @@ pub(super) fn handle_repeated_request(group: &Group, run: &PlannedFailover, now:
 pub(super) fn is_due(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {
     run.admission.retry_time.is_none_or(|retry| now >= retry)
         || is_unsettled(group, run, now)
-        || work::is_primary_terminating(group)
+        || primary::is_primary_terminating(group)
 }
 
 fn is_unsettled(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {

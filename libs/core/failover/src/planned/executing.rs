@@ -1,12 +1,12 @@
 //! `Fencing`, `Draining` and `WaitingForLag`: from the fence intent until the target has applied the fenced set.
 
-use bloodraven_group::durability;
-use bloodraven_group::run::deadlines;
 use bloodraven_group::run::step::{CatchUpFact, DrainFact, FenceFact, Step, Verdict};
+use bloodraven_group::{deadlines, durability};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{AwaitCatchUp, Command, DrainSource, FenceSource};
-use bloodraven_types::fact::{CaughtUp, Drained, Fenced, NamedSession};
+use bloodraven_types::fact::{CaughtUp, Drained, Fenced};
 use bloodraven_types::record::{DragonflyRun, Drain, Fence, LagWait, PlannedFailover, Promotion};
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, Phase, Reason, ServerUuid, StepState, Timestamp, Warning};
 

@@ -1,10 +1,9 @@
 //! A planned failover in a standby. There are no writes to stop, so the whole run is one write that names the new head.
 
-use bloodraven_group::fitness;
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::run::step::{Input, Step, Write};
-use bloodraven_group::standby::{self, succession};
 use bloodraven_group::view::recorded;
+use bloodraven_group::{fitness, primary, standby, succession};
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::{Group, Outcome, Reason, RunId, Timestamp};
 
@@ -47,7 +46,7 @@ pub(super) fn check(group: &Group, request: &PlannedFailoverRequest, now: Timest
 /// Records the run and the new head. The topology manager then connects it to the source, and the other sites to it.
 pub(super) fn step(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Timestamp) -> Step {
     let mut run = acceptance::new_run(group, run_id, request, now);
-    run.source_site = standby::head(group).cloned();
+    run.source_site = primary::head(group).cloned();
     let own_request = ending::own_request(group, &run).map(str::to_owned);
     let end = RunEnd {
         outcome: Outcome::Succeeded,

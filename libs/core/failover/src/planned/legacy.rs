@@ -1,8 +1,8 @@
 //! Handles a `plannedFailover` block written by an older operator. Such a run is refused, never resumed, and causes no
 //! access to any server (PF-DUR-10).
 
-use bloodraven_group::run::legacy_block::outcome;
 use bloodraven_group::run::step::{Effect, Input, Step};
+use bloodraven_group::view::legacy_block::outcome;
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, Timestamp};
 

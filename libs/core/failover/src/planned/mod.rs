@@ -4,6 +4,7 @@
 pub mod absence;
 mod acceptance;
 mod admitting;
+pub mod automation_hold;
 mod cache;
 mod claimants;
 mod deferral;
@@ -24,8 +25,8 @@ pub mod termination;
 pub mod triggers;
 
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::legacy_block;
 use bloodraven_group::run::step::{AdmissionFact, Effect, IllegalInput, Input, Step, Verdict, Write, illegal_input};
+use bloodraven_group::view::legacy_block;
 use bloodraven_health::status::outage;
 use bloodraven_health::status::run_history::with_history;
 use bloodraven_health::status::summary::with_summary;
@@ -35,8 +36,6 @@ use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp,
 pub use preview::preview;
 pub use refusal::Refusal;
 pub use request::{describe_unknown_site, source_left_fenced, validate, with_probed_state};
-
-use crate::automation_hold;
 
 /// Applies `input` to `group` at `now`.
 ///

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 use bloodraven_group::run::step::{CacheFact, CatchUpFact, FenceFact, Input};
 use bloodraven_types::command::{AwaitCatchUp, Command, SyncCache};
 use bloodraven_types::{Phase, PlannedFailover, Timestamp};

@@ -1,8 +1,8 @@
 //! Evaluates a request against the object as a real request would be, without starting a run (X-DRY-01).
 
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
 use bloodraven_group::standby;
+use bloodraven_group::view::settlement::{Settlement, evaluate_settlement};
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::{Check, WaitReason};
 use bloodraven_types::preflight::Finding;

@@ -5,10 +5,9 @@
 
 use std::time::Duration;
 
-use bloodraven_group::history;
-use bloodraven_group::run::deadlines;
 use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
 use bloodraven_group::run::step::{Effect, Input, PromotionFact, Step, Verdict, Write};
+use bloodraven_group::{deadlines, history};
 use bloodraven_health::status::roles;
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::command::{Command, PromoteTarget, PublishAuthority};

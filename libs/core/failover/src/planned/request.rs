@@ -2,11 +2,10 @@
 
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::ownership::hold::HoldSummary;
-use bloodraven_group::run::settlement::{Settlement, evaluate_settlement};
 use bloodraven_group::run::step::{Effect, Input, Step, Verdict, Write};
 use bloodraven_group::view::recorded::status_of;
-use bloodraven_group::view::{primary, work};
-use bloodraven_group::{encryption, history, site_data, standby};
+use bloodraven_group::view::settlement::{Settlement, evaluate_settlement};
+use bloodraven_group::{encryption, history, primary, site_data, standby};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest, RequestError};
 use bloodraven_types::enums::{DeferReason, OnCooldown};
 use bloodraven_types::group::SiteStatus;
@@ -375,7 +374,7 @@ fn handle_refusal(
 }
 
 fn accepted_message(group: &Group, run_id: RunId, request: &PlannedFailoverRequest) -> String {
-    let cause = if work::is_primary_terminating(group) {
+    let cause = if primary::is_primary_terminating(group) {
         "; the primary's pod is terminating"
     } else {
         ""

@@ -1,6 +1,6 @@
 //! `RollingBack`: restores the target as a replica if a promotion was intended, then makes the source writable again.
 
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 use bloodraven_group::run::step::{RollbackFact, Step, Verdict};
 use bloodraven_types::command::{Command, RestoreTarget, UnfenceSource};
 use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};

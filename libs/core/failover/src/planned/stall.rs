@@ -7,11 +7,10 @@
 
 use std::time::Duration;
 
-use bloodraven_group::history;
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::deadlines;
 use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
 use bloodraven_group::run::step::{Effect, FenceFact, Input, LogLine, Step, Verdict, Write};
+use bloodraven_group::{deadlines, history};
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::marker::SCHEMA_VERSION;
 use bloodraven_types::record::{PlannedFailover, RunResult};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_cache_topology::{is_vacated, vacate_request};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_group::view::recorded::status_of;
 use bloodraven_health::status::availability;
 use bloodraven_types::annotation::{

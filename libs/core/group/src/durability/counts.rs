@@ -7,9 +7,8 @@ use bloodraven_types::{Group, ServerUuid, SiteName, SiteSpec, SiteState, kubectl
 use super::opening::pending_promotion;
 use super::{AckDuty, ack_duty, can_replicate, is_acknowledging, is_listed_acker};
 use crate::ownership::claim::{self, Claim};
-use crate::view::primary;
 use crate::view::work::{active_reclone, is_replacing_data, is_terminating};
-use crate::{fitness, standby};
+use crate::{fitness, primary, standby};
 
 /// Whether an administrator has waived the floor.
 pub fn is_waived(group: &Group) -> bool {

@@ -3,8 +3,7 @@
 use bloodraven_types::Group;
 
 use super::{is_alone, recorded_count};
-use crate::view::primary;
-use crate::{fitness, standby};
+use crate::{fitness, primary, standby};
 
 /// The number of acknowledgements that the primary's commits are known to wait for: 0 if it is [alone](is_alone). `None` for an
 /// asynchronous group, a standby and a group without a primary.

@@ -4,7 +4,7 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp, plugin};
 
 use super::{annotations, code};
-use crate::view::primary;
+use crate::primary;
 
 /// When an administrator last accepted the site's data.
 pub fn acceptance_time(group: &Group, site: &SiteName) -> Option<Timestamp> {

@@ -18,8 +18,8 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 pub use record::{record_promotion, with_observed_primary};
 
-use crate::view::{primary, recorded};
-use crate::{durability, fitness, history};
+use crate::view::recorded;
+use crate::{durability, fitness, history, primary};
 
 /// How a site's data relates to the group's history.
 #[derive(Clone, Debug, PartialEq, Eq)]

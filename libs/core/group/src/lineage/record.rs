@@ -4,10 +4,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::{EmergencyFailover, Group, SiteState};
 
-use crate::fitness;
 use crate::history::{self, MAX_WATERMARK_BYTES};
 use crate::ownership::claim::{self, Claim};
-use crate::view::primary;
+use crate::{fitness, primary};
 
 /// The newest entry is enough to find divergence. Older ones only locate holes on a site that is far behind, and each
 /// adds to the status writes of a write outage.

@@ -16,7 +16,7 @@ use bloodraven_types::hold::{DeploymentHold, HOLD_DURATION_BOUNDS, StandingHold}
 use bloodraven_types::{Group, ObjectUid, Phase, ResourceVersion, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
-use crate::run::settlement::{Settlement, evaluate_settlement};
+use crate::view::settlement::{Settlement, evaluate_settlement};
 
 /// Precedes the owner in the holder of a hold that an administrator has revoked. Clients of every release then refuse to renew it.
 pub const REVOKED_PREFIX: &str = "revoked/";

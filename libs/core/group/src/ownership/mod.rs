@@ -1,6 +1,4 @@
 //! Who may change the sites of a group: the claim and the holds.
 
 pub mod claim;
-pub mod claimant;
-pub mod forgotten;
 pub mod hold;

@@ -11,8 +11,9 @@ use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{Restore, SavedChannel};
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
+use crate::primary;
+use crate::view::recorded;
 pub use crate::view::work::is_replacing_data;
-use crate::view::{primary, recorded};
 
 /// The restore that holds the claim and may have discarded data.
 pub fn unfinished(group: &Group) -> Option<&Restore> {

@@ -11,15 +11,11 @@
 //! manager fences them, and the one procedure that makes a server writable refuses.
 
 pub mod after_cutover;
-pub mod succession;
 
+use bloodraven_types::Group;
 use bloodraven_types::annotation::STANDBY;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::source::{SourceSpec, SourceState, SourceStatus};
-use bloodraven_types::{Group, SiteName};
-
-use crate::history;
-use crate::view::primary;
 
 /// What a sidecar of a standby reports as its problem, so that no controller of any release promotes its site.
 pub const SIDECAR_PROBLEM: &str = "the group is a standby, which only a cutover makes writable";
@@ -106,21 +102,6 @@ pub fn source_spec(group: &Group) -> Option<&SourceSpec> {
 pub fn status(group: &Group) -> Option<&SourceStatus> {
     let status = group.status.source.as_deref()?;
     (generation(group) == Some(status.generation) && status.state != SourceState::CutOver).then_some(status)
-}
-
-/// The site of a standby that replicates from the source. Until one is chosen, that is the former primary.
-pub fn head(group: &Group) -> Option<&SiteName> {
-    generation(group)?;
-    if status(group).is_none() {
-        return primary::verified_primary_since_probe(group).or(group.status.active_site.as_ref());
-    }
-    let record = history::failover_record(group).ok()??;
-    Some(&group.site(&record.target)?.name)
-}
-
-/// Whether this site is the [`head()`].
-pub fn is_head(group: &Group, site: &SiteName) -> bool {
-    head(group) == Some(site)
 }
 
 /// Whether `kubectl bloodraven seed` has begun to replace the head's data, and has not completed.

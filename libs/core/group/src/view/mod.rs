@@ -1,10 +1,9 @@
 //! What a group's object and its servers' responses mean, so that no decision interprets the raw fields itself.
 
-pub mod gtids;
-pub mod primary;
-pub mod probe_results;
+pub mod legacy_block;
 pub mod recorded;
 mod server;
+pub mod settlement;
 pub mod work;
 
 pub use server::{InvalidGtidSet, ServerView, points_to};

@@ -5,8 +5,6 @@ use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, Reclone, SiteName};
 
-use crate::view::primary;
-
 /// Whether the admission controller has seen that the site's pod is terminating.
 pub fn is_terminating(group: &Group, site: &SiteName) -> bool {
     let sites = [TERMINATING_SITES, TERMINATING_PRIMARY]
@@ -31,10 +29,4 @@ pub fn is_replacing_data(group: &Group) -> bool {
     group.status.claim.as_ref().is_some_and(|claim| {
         claim.kind == Some(ClaimKind::Restore) && claim.holder.as_deref() == Some(RESTORE_CLAIM_HOLDER)
     })
-}
-
-/// Whether the admission controller has seen that the primary's pod is terminating.
-pub fn is_primary_terminating(group: &Group) -> bool {
-    let primary = primary::observed(group);
-    primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
 }

@@ -7,7 +7,7 @@ use bloodraven_group::fitness::suspect_data::{self, incomplete_clone_problem};
 use bloodraven_group::fitness::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
 use bloodraven_group::lineage::tombstones;
 use bloodraven_group::names::format_name_list;
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};

@@ -2,7 +2,7 @@
 
 use bloodraven_group::fitness::skips_changes;
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_group::view::recorded::status_of;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteState};

@@ -8,9 +8,8 @@ use std::time::Duration;
 use bloodraven_group::fitness::{
     annotations, apply_role, code, find_problem, has_problem, is_persistent, skips_changes,
 };
-use bloodraven_group::view::gtids;
 use bloodraven_group::view::recorded::{self, status_of};
-use bloodraven_group::{restore, site_data, standby, tail};
+use bloodraven_group::{gtids, primary, restore, site_data, standby, tail};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::data_problems::DataProblems;
 use bloodraven_types::fitness::SiteProblem;
@@ -147,7 +146,7 @@ impl Tracker {
         let (Some((executed, received)), Some(site)) = (sets, self.sites.get_mut(name)) else {
             return;
         };
-        let is_head = standby::is_head(group, name);
+        let is_head = primary::is_head(group, name);
         if is_head && standby::is_being_seeded(group) {
             // Nothing that is known about the earlier data applies to the seeded data.
             *site = Site::default();

@@ -2,8 +2,8 @@
 
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::view::recorded::status_of;
-use bloodraven_group::view::{primary, work};
-use bloodraven_group::{durability, site_data};
+use bloodraven_group::view::work;
+use bloodraven_group::{durability, primary, site_data};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState};

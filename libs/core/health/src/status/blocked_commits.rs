@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_group::fitness::{self, code};
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_types::history::RunSummary;
 use bloodraven_types::record::RecordedOutage;
 use bloodraven_types::{Group, SiteState, Timestamp};

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use bloodraven_group::ownership::claim;
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION, GroupStatus};
 use bloodraven_types::{EmergencyFailover, Group, Phase, Timestamp};
 

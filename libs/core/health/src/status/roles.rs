@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_group::fitness;
 use bloodraven_group::ownership::claim;
-use bloodraven_group::view::primary;
+use bloodraven_group::{fitness, primary};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, SiteName, SiteState};
 

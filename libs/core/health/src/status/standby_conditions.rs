@@ -1,7 +1,8 @@
 //! The conditions of a standby.
 
-use bloodraven_group::standby::{self, after_cutover, succession};
+use bloodraven_group::standby::{self, after_cutover};
 use bloodraven_group::view::recorded;
+use bloodraven_group::{primary, succession};
 use bloodraven_types::Group;
 use bloodraven_types::source::SourceState;
 
@@ -51,7 +52,7 @@ pub fn forecast(group: &Group) -> ConditionState {
     let mut sites = group.spec.sites.iter().map(|site| &site.name);
     let is_replicating = |site| recorded::status_of(group, site).is_some_and(|status| status.replicating);
     match sites.find(|site| {
-        !standby::is_head(group, site) && succession::find_obstacle(group, site).is_none() && is_replicating(site)
+        !primary::is_head(group, site) && succession::find_obstacle(group, site).is_none() && is_replicating(site)
     }) {
         Some(site) => ConditionState {
             holds: true,

@@ -8,14 +8,13 @@
 //! The messages never contain a lag or the current time, so that a group in steady state causes no status writes.
 
 use bloodraven_cache_topology as cache_topology;
+use bloodraven_group::deadlines::MAX_HOST_CLOCK_SKEW;
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::run::deadlines::MAX_HOST_CLOCK_SKEW;
 use bloodraven_group::run::follow_up;
 use bloodraven_group::run::step::{Step, Verdict, Write};
 use bloodraven_group::standby::{self, after_cutover};
-use bloodraven_group::view::primary;
-use bloodraven_group::{archiver, durability, encryption, lineage};
+use bloodraven_group::{archiver, durability, encryption, lineage, primary};
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{
@@ -311,7 +310,7 @@ fn degraded_condition(group: &Group) -> ConditionState {
     if let Some((reason, message)) = standby_conditions::source_problem(group) {
         return is(reason, message);
     }
-    let Some(primary) = writable.first().copied().or(standby::head(group)) else {
+    let Some(primary) = writable.first().copied().or(primary::head(group)) else {
         return match silent.as_slice() {
             [] => is("NoPrimary", "no site accepts writes".to_owned()),
             silent => is(

@@ -6,8 +6,9 @@ use bloodraven_group::fitness::code::{
     BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED, TRANSACTIONS_PURGED as PURGED,
 };
 use bloodraven_group::fitness::{find_problem, has_problem};
+use bloodraven_group::primary;
+use bloodraven_group::view::recorded;
 use bloodraven_group::view::recorded::status_of;
-use bloodraven_group::view::{primary, recorded};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::binary_logs::BinaryLogReport;
 use bloodraven_types::fitness::SiteProblem;

@@ -23,8 +23,7 @@ use std::time::Duration;
 
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::{restore, standby};
-use bloodraven_health::detection::PrimaryState;
-use bloodraven_health::without_writer::debounce_period;
+use bloodraven_health::detection::{PrimaryState, debounce_period};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{EmergencyFailover, EventReason, Group, RunId, SiteName, SiteRole, Timestamp, WriteLease};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bloodraven_group::lineage::{History, SiteData};
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_group::run::follow_up;
-use bloodraven_group::view::probe_results::ProbeResults;
 use bloodraven_group::{fitness, history, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::{GroupStatus, SiteSpec};

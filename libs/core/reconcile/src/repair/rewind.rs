@@ -7,8 +7,7 @@
 //! are never assigned again.
 
 use bloodraven_group::tail::replacement_of;
-use bloodraven_group::view::primary;
-use bloodraven_group::{fitness, restore, site_data, standby};
+use bloodraven_group::{fitness, primary, restore, site_data, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{DivergentTail, EmergencyWaitReason};
 use bloodraven_types::{Group, RunId, ServerUuid, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};

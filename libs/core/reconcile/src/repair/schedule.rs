@@ -5,8 +5,7 @@
 //! `REPLICA_SIDE_DISABLED`, including those that an administrator disabled on the primary. The former primary shows
 //! which events were enabled, and the record is used if it does not respond.
 
-use bloodraven_group::standby;
-use bloodraven_group::view::primary;
+use bloodraven_group::{primary, standby};
 use bloodraven_types::observation::{EventStatus, ScheduledEvent};
 use bloodraven_types::schedule::EventSchedule;
 use bloodraven_types::{Group, SiteName};

@@ -2,8 +2,7 @@
 
 use bloodraven_group::durability::{self, AckDuty};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
-use bloodraven_group::{fitness, standby};
+use bloodraven_group::{fitness, primary};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::{Group, Phase, RunId, RunRef, SiteName, SiteSpec};
@@ -75,12 +74,12 @@ impl Desired<'_> {
                 holder == claim::holder(self.group)
                     && group.epoch() == self.group.epoch()
                     && primary::current(group) == source
-                    && !standby::is_head(group, self.name())
+                    && !primary::is_head(group, self.name())
                     && (holder == Claim::Free || !is_claimed_site(group, self.name()))
             }
             Mandate::Head => {
                 holder == Claim::Free
-                    && standby::is_head(group, self.name())
+                    && primary::is_head(group, self.name())
                     && group.spec.source == self.group.spec.source
             }
             Mandate::Spare(id) => {

@@ -1,10 +1,9 @@
 //! The decisions of a restore, and its changes to the status. Each change may be applied again to its own result.
 
+use bloodraven_group::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_group::ownership::claim;
-use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_group::run::follow_up;
-use bloodraven_group::view::primary;
-use bloodraven_group::{durability, fitness, history, restore};
+use bloodraven_group::{durability, fitness, history, primary, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase};

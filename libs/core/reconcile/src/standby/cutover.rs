@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use bloodraven_group::site_data::has_discarded_data;
-use bloodraven_group::standby::{self, succession};
 use bloodraven_group::view::{ServerView, recorded};
-use bloodraven_group::{durability, fitness};
+use bloodraven_group::{durability, fitness, primary, standby, succession};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::source::{Cutover, CutoverRequest, CutoverState, SourceState};
@@ -140,7 +139,7 @@ pub fn judge(
         is_stuck(status.state) && !is_continued && (head.executed.is_empty() || !head.executed.contains(&source.logged))
     });
     let own = succession::own_history(group)
-        .filter(|own| standby::head(group).is_none_or(|site| !succession::has_history(own, site, &head.executed)));
+        .filter(|own| primary::head(group).is_none_or(|site| !succession::has_history(own, site, &head.executed)));
     let doubt = if let Some(former) = own.and_then(|own| own.former_primary.as_ref()) {
         Some(format!(
             "the head may lack the last transactions of the group's former primary \"{former}\""

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use bloodraven_group::standby::succession::{find_obstacle, has_history};
-use bloodraven_group::view::{ServerView, points_to, primary};
-use bloodraven_group::{fitness, site_data, standby};
+use bloodraven_group::succession::{find_obstacle, has_history};
+use bloodraven_group::view::{ServerView, points_to};
+use bloodraven_group::{fitness, primary, site_data, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::detection::{PrimaryState, SiteDetector};
 use bloodraven_health::fitness::Stall;
@@ -49,7 +49,7 @@ pub fn explain_absence(group: &Group, head: &SiteName) -> String {
 }
 
 fn usable_head(group: &Group) -> Option<&SiteName> {
-    standby::head(group).filter(|head| {
+    primary::head(group).filter(|head| {
         group
             .site(head)
             .is_some_and(|site| site.role == SiteRole::PrimaryCandidate)
@@ -120,7 +120,7 @@ pub fn derive_state(group: &Group, detectors: &BTreeMap<SiteName, impl AsRef<Sit
         sites.map(|(site, _)| site.clone()).collect::<Vec<SiteName>>()
     };
     let (writable, unreachable) = (in_state(SiteState::Writable), in_state(SiteState::Unreachable));
-    match standby::head(group) {
+    match primary::head(group) {
         _ if !writable.is_empty() => PrimaryState::ForeignWritable(writable),
         _ if unreachable.len() == detectors.len() => PrimaryState::TotalLoss,
         Some(head) if !unreachable.contains(head) && in_state(SiteState::Unknown).is_empty() => {

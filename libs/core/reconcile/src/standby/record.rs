@@ -1,11 +1,10 @@
 //! Changes to the status of a standby.
 
 use bloodraven_group::lineage::record_promotion;
-use bloodraven_group::restore;
 use bloodraven_group::site_data::has_discarded_data;
-use bloodraven_group::standby::{self, succession};
+use bloodraven_group::view::ServerView;
 use bloodraven_group::view::recorded::{self, count_transactions};
-use bloodraven_group::view::{ServerView, primary};
+use bloodraven_group::{primary, restore, standby, succession};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::schedule::EventSchedule;

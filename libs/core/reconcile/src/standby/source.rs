@@ -5,7 +5,7 @@ use std::ops::Deref;
 use bloodraven_group::lineage::tombstones;
 use bloodraven_group::site_data::has_discarded_data;
 use bloodraven_group::view::ServerView;
-use bloodraven_group::{fitness, standby};
+use bloodraven_group::{fitness, primary, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::source::{SourceObservation, SourceState};
@@ -147,7 +147,7 @@ pub fn series(version: &str) -> Option<(u32, u32)> {
 /// Why the head must not, or cannot, replicate from the source. `errant` is the harmful part of [`SourceView::errant`].
 pub fn compare(group: &Group, head: &ServerView, source: &SourceView, errant: &GtidSet) -> Option<Finding> {
     let held = head.transactions();
-    let version = standby::head(group).and_then(|head| fitness::status_of(group, head)?.version.as_deref());
+    let version = primary::head(group).and_then(|head| fitness::status_of(group, head)?.version.as_deref());
     if let Some(obstacle) = source.find_obstacle(group, version) {
         return Some(obstacle);
     }

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{StopProof, cause};
 use crate::enums::{EmergencyCause, EmergencyWaitReason, SiteRole};
-use crate::fact::NamedSession;
 use crate::fitness::SiteProblem;
 use crate::ids::{ServerUuid, SiteName};
 use crate::lease::{HolderIdentity, LeaseDuration, LeaseEpoch};
+use crate::session::NamedSession;
 use crate::time::{ConfigDuration, Timestamp};
 
 /// The topology manager considers the primary lost. It repeats this fact for as long as that is true.

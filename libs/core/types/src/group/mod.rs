@@ -9,14 +9,10 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::hold::StandingHold;
-use crate::ids::{Epoch, GroupKey, ObjectUid, ResourceVersion, SiteName};
-use crate::record::PlannedFailover;
-
 pub use spec::{
-    CredentialsSpec, DnsSpec, DnsUpdateSpec, DragonflyAuthSpec, DragonflyPlannedFailoverSpec, DragonflySpec,
-    FENCE_GRACE, GroupSpec, MAX_LAG_AT_FENCE, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec, SidecarSpec,
-    SiteCacheSpec, SiteSpec, SplitBrainPolicySpec, WriteLeaseSpec,
+    CredentialsSpec, DnsSpec, DnsUpdateSpec, DragonflyAuthSpec, DragonflyPlannedFailoverSpec, DragonflySpec, GroupSpec,
+    PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec, SidecarSpec, SiteCacheSpec, SiteSpec, SplitBrainPolicySpec,
+    WriteLeaseSpec,
 };
 pub use status::{
     ARCHIVING_CONDITION, AcknowledgementStall, CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition,
@@ -24,6 +20,12 @@ pub use status::{
     PlannedFailoverHold, READY_CONDITION, SPREAD_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus, SpareAckers,
     UnattributedFence, UnconfirmedPromotion,
 };
+
+use crate::backup::{Operation, OperationKind};
+use crate::hold::StandingHold;
+use crate::ids::{Epoch, GroupKey, ObjectUid, ResourceVersion, SiteName};
+use crate::record::PlannedFailover;
+pub use crate::record::{FENCE_GRACE, MAX_LAG_AT_FENCE};
 
 /// One read of one `MysqlFailoverGroup`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +75,13 @@ impl fmt::Display for SpecProblem {
 }
 
 impl Group {
+    /// The latest backup operation of this kind.
+    pub fn latest_operation(&self, kind: OperationKind) -> Option<&Operation> {
+        let backup = self.status.backup.as_deref()?;
+        let mut operations = backup.operations.iter().chain(backup.table_restore.as_deref());
+        operations.find(|operation| operation.kind == kind)
+    }
+
     /// A copy that has `status`.
     #[must_use]
     pub fn with_status(&self, status: GroupStatus) -> Self {

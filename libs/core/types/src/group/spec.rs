@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::binary_logs::BinaryLogsSpec;
 use crate::enums::{Durability, OnCooldown, OnSyncTimeout, SiteRole, TsigAlgorithm};
 use crate::ids::SiteName;
+use crate::record::{FENCE_GRACE, MAX_LAG_AT_FENCE};
 use crate::rejoin::RejoinPolicy;
 use crate::source::SourceSpec;
 use crate::time::ConfigDuration;
@@ -231,11 +232,6 @@ impl Default for PlannedFailoverSpec {
         }
     }
 }
-
-/// The default of `spec.plannedFailover.maxLagAtFence`.
-pub const MAX_LAG_AT_FENCE: ConfigDuration = ConfigDuration::seconds(10);
-/// The default of `spec.plannedFailover.fenceGrace`.
-pub const FENCE_GRACE: ConfigDuration = ConfigDuration::seconds(2);
 
 /// `spec.dragonfly`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

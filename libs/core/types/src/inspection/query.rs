@@ -1,7 +1,7 @@
 //! The statements that read [`ServerSettings`], and their parsers. The controllers and the kubectl plugin send them
 //! through different clients, so results are passed as text.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{ChannelSettings, ServerSettings};
@@ -9,12 +9,7 @@ use crate::relay_log::RelayLogFiles;
 use crate::requirements::Version;
 use crate::source::provider::TABLE_PATTERNS;
 use crate::sql::quoted;
-
-/// A row, keyed by lowercase column name. `None` is SQL NULL.
-pub type Row = BTreeMap<String, Option<String>>;
-
-/// The rows of one statement.
-pub type Table = Vec<Row>;
+use crate::sql::result::{Row, Table};
 
 /// The global variables in a snapshot.
 pub const VARIABLES: &[&str] = &[

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::provider::{self, CUSTOMER_ROLES, Provider};
-use crate::inspection::query::{Row, Table};
 use crate::sql::grants::Grants;
+use crate::sql::result::{Row, Table};
 use crate::sql::{Account, tokens};
 
 /// One user or role.

@@ -3,9 +3,9 @@
 use std::assert_matches;
 use std::time::Duration;
 
+use bloodraven_group::claimant::{ClaimRefusal, ClaimWatch, Claimant, release, take};
 use bloodraven_group::fitness::code;
 use bloodraven_group::ownership::claim::{Claim, holder};
-use bloodraven_group::ownership::claimant::{ClaimRefusal, ClaimWatch, Claimant, release, take};
 use bloodraven_group::standby::SEED_CLAIM_HOLDER;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};

@@ -4,8 +4,8 @@ use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bloodraven_health::detection::host_silence::host_check_time;
 use bloodraven_health::detection::{LastPrimary, PrimaryState, ProbeOutcome, SiteDetector, derive_primary_state};
-use bloodraven_health::host_silence::host_check_time;
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::inspection::ChannelSettings;

@@ -4,8 +4,8 @@
 use std::assert_matches;
 
 use bloodraven_failover::emergency::{Choice, choose_target, waits_for_shutdown};
+use bloodraven_group::durability::spare_ackers::{abandoned_targets, hand_over};
 use bloodraven_group::durability::{self, CONFIRMED_BY_SHUTDOWN, quorum, with_acker_listed};
-use bloodraven_group::run::spare_ackers::{abandoned_targets, hand_over};
 use bloodraven_health::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_reconcile::replica::RecordChange;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};

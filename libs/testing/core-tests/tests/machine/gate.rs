@@ -5,8 +5,8 @@ use std::assert_matches;
 use bloodraven_failover::checks::judge::{
     GateRefusal, PromotionBinding, TargetState, check_pre_write_gate, check_promotable, classify_target,
 };
+use bloodraven_group::probe_results::{Peers, ProbeResults, classify_peers};
 use bloodraven_group::run::sites::SitePair;
-use bloodraven_group::view::probe_results::{Peers, ProbeResults, classify_peers};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Reason, SiteRole};

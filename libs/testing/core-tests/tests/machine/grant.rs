@@ -2,7 +2,7 @@
 
 use bloodraven_failover::checks::judge::{Grant, evaluate_admission};
 use bloodraven_failover::checks::preflight;
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_types::enums::Check;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::preflight::{Finding, MissingRight, Rights};

@@ -1,6 +1,6 @@
 //! The automation hold.
 
-use bloodraven_failover::automation_hold;
+use bloodraven_failover::planned::automation_hold;
 use bloodraven_group::ownership::claim::{self, Claim, holder};
 use bloodraven_group::run::step::{Effect, Input};
 use bloodraven_types::annotation::{ACKNOWLEDGE_HOLD, TERMINAL};

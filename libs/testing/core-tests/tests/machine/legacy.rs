@@ -1,7 +1,7 @@
 //! Status blocks written by an older operator are refused explicitly and never resumed.
 
 use bloodraven_failover::needs_ticks;
-use bloodraven_group::ownership::claimant::{Claimant, take};
+use bloodraven_group::claimant::{Claimant, take};
 use bloodraven_group::run::follow_up;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{EventReason, Outcome, Phase, Reason};

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use bloodraven_group::view::probe_results::{ProbeError, ProbeResults};
+use bloodraven_group::probe_results::{ProbeError, ProbeResults};
 use bloodraven_health::status::summary::updated_summary;
 use bloodraven_reconcile::repair::reassert::{
     ReassertObstacle, check_preconditions, earliest_retry_time, identify_primary,

@@ -5,8 +5,8 @@ use std::assert_matches;
 use bloodraven_failover::Refusal;
 use bloodraven_failover::emergency::choose_target;
 use bloodraven_failover::planned::validate;
+use bloodraven_group::probe_results::{self, ProbeError};
 use bloodraven_group::site_data::has_no_data;
-use bloodraven_group::view::probe_results::{self, ProbeError};
 use bloodraven_reconcile::repair::reclone::{
     Progress, RequestDecision, SurveyError, check_discarded, evaluate_request, new_reclone, progress,
     replication_obstacle, survey,

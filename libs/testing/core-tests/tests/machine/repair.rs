@@ -3,8 +3,8 @@
 use std::assert_matches;
 use std::time::Duration;
 
+use bloodraven_group::claimant::{Claimant, take};
 use bloodraven_group::ownership::claim::Claim;
-use bloodraven_group::ownership::claimant::{Claimant, take};
 use bloodraven_health::detection::PrimaryState;
 use bloodraven_reconcile::repair::{
     KeepReason, ObservedState, PrimaryEvidence, RepairDecision, Resolution, choose_repair, split,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use PublishedRole::{Fenced, Primary, Replica};
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_health::status::roles::{PublishedRole, published_roles, read_only_nodes};
 use bloodraven_types::fact::PromotionReach::MayBeWritable;
 use bloodraven_types::{Phase, Reason, SiteName, SiteRole, SiteState};

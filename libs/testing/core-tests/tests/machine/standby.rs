@@ -2,9 +2,9 @@
 
 use std::assert_matches;
 
-use bloodraven_group::standby;
-use bloodraven_group::standby::{Mark, succession};
+use bloodraven_group::standby::Mark;
 use bloodraven_group::view::ServerView;
+use bloodraven_group::{primary, standby, succession};
 use bloodraven_reconcile::replica::{Action, Change, Desired, Evidence, Follow, Mandate, Plan, Then};
 use bloodraven_reconcile::standby::cutover::{self, Verdict, judge};
 use bloodraven_reconcile::standby::handover::{Handover, Options, Step};
@@ -303,7 +303,7 @@ fn the_first_head_is_the_site_that_was_just_promoted() {
     let mut world = World::at_phase(Phase::Publishing);
     world.group.status.active_site = Some(site(IAD));
     add_source(&mut world.group);
-    assert_eq!(standby::head(&world.group), Some(&site(PDX)));
+    assert_eq!(primary::head(&world.group), Some(&site(PDX)));
 }
 
 /// A pass that began in an ordinary group cannot enable semi-sync on the head, and the head's plan disables it if it is enabled.

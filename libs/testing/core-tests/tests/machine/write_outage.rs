@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_health::detection::{LastPrimary, PrimaryState, ProbeOutcome, SiteDetector};
-use bloodraven_health::without_writer::{WriteOutage, debounce_period, detect_loss};
+use bloodraven_health::detection::{LastPrimary, PrimaryState, ProbeOutcome, SiteDetector, debounce_period};
+use bloodraven_health::without_writer::{WriteOutage, detect_loss};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fact::UnfenceObstacle;

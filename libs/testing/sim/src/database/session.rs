@@ -10,10 +10,10 @@ use bloodraven_ports::{
     ServerAddress, ServerExamination, ServerObservation, SessionSnapshot,
 };
 use bloodraven_types::ServerUuid;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::relay_log::RelayLogFiles;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::source::SourceSpec;
 use bloodraven_types::tls::ChannelTls;
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bloodraven_group::ownership::claim;
 use bloodraven_group::run::stage;
-use bloodraven_group::standby;
-use bloodraven_group::view::primary;
+use bloodraven_group::{primary, standby};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
 
 use super::Invariant;

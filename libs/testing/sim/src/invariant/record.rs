@@ -6,7 +6,7 @@ use bloodraven_group::fitness::{self, code};
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::restore::deferred;
 use bloodraven_group::view::work::active_reclone;
-use bloodraven_group::{history, standby};
+use bloodraven_group::{history, primary, standby};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{
     Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, Reason, RunRef, SiteState, StepState,
@@ -96,7 +96,7 @@ impl WorldState {
             return;
         }
         // The head of a standby moves in one write.
-        if last.is_none() && next.phase == Phase::Succeeded && standby::is_head(after, &next.target_site) {
+        if last.is_none() && next.phase == Phase::Succeeded && primary::is_head(after, &next.target_site) {
             return;
         }
         self.check_phase(last, next);

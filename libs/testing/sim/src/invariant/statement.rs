@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::run::deadlines;
-use bloodraven_group::{durability, restore, standby};
+use bloodraven_group::{deadlines, durability, primary, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -163,8 +162,8 @@ impl WorldState {
         let primary = group.status.active_site.as_ref().filter(|primary| *primary != site);
         let is_enlisted = primary.is_some_and(|primary| durability::needs_acker_despite_claim(group, primary));
         match kind {
-            Kind::FollowSource => unclaimed && standby::is_head(group, site),
-            Kind::StopReplica | Kind::ResetReplicaAll if repaired && standby::is_head(group, site) => true,
+            Kind::FollowSource => unclaimed && primary::is_head(group, site),
+            Kind::StopReplica | Kind::ResetReplicaAll if repaired && primary::is_head(group, site) => true,
             Kind::StopReceiver | Kind::StartReceiver | Kind::ReceiveFrom if is_enlisted => true,
             Kind::SetSuperReadOnly | Kind::FenceUnacknowledged => {
                 at_source(Phase::Fencing) || at_target(Phase::RollingBack) || repaired

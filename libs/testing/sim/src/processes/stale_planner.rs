@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_controllers::replica;
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_reconcile::repair::reclone;
 use bloodraven_types::{Group, SiteSpec, SiteState};
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::standby;
+use bloodraven_group::{primary, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};
@@ -247,7 +247,7 @@ fn last_transactions(state: &WorldState) -> Option<GtidSet> {
 /// Makes the outside server writable once it has these transactions. Until then it follows the head.
 fn take_over(state: &mut WorldState, stopped: &GtidSet) -> bool {
     let group = state.api.group();
-    let head = standby::head(group).and_then(|head| state.servers.get(head));
+    let head = primary::head(group).and_then(|head| state.servers.get(head));
     let (head, now) = (head.cloned(), state.now());
     let Some((head, server)) = head.zip(state.server(OUTSIDE)) else {
         return false;

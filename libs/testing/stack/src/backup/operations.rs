@@ -60,7 +60,7 @@ impl Stack {
         let find = |group: &Group| {
             let mut operations = OperationKind::ALL
                 .iter()
-                .filter_map(|kind| Operation::latest(group, *kind));
+                .filter_map(|kind| group.latest_operation(*kind));
             operations
                 .find(|operation| operation.id == id && !operation.is_running())
                 .cloned()
@@ -104,7 +104,7 @@ impl Stack {
             }
             if self.backup_metric("archive_gap").await == Some(1.0)
                 && self.backup_metric("problems").await > Some(0.0)
-                && let Some(backup) = Operation::latest(&self.read_group().await?, OperationKind::Backup)
+                && let Some(backup) = self.read_group().await?.latest_operation(OperationKind::Backup)
                 && backup.phase == OperationPhase::Failed
             {
                 return Err(StackError::OperationFailed(Box::new(backup.clone())));

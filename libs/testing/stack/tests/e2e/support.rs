@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use bloodraven_group::run::deadlines;
+use bloodraven_group::deadlines;
 pub(crate) use bloodraven_stack::lab::eventually;
 use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState, connect};
 use bloodraven_stack::ledger_report::Report;

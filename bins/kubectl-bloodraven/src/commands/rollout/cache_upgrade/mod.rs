@@ -5,7 +5,7 @@ pub(super) mod plan;
 
 use std::time::{Duration, Instant};
 
-use bloodraven_group::ownership::claimant::Claimant;
+use bloodraven_group::claimant::Claimant;
 use bloodraven_prerequisites::BREAK_ON_RESTART;
 use bloodraven_types::cache::CacheEngine;
 use bloodraven_types::{EventReason, Group};

@@ -50,7 +50,11 @@ pub(crate) fn describe_point(request: &RestoreRequest) -> String {
 
 /// Whether the archive has a problem, or its latest backup or verification has failed.
 pub(crate) fn is_at_risk(group: &Group, now: Timestamp) -> bool {
-    let has_failed = |kind| Operation::latest(group, kind).is_some_and(|last| last.phase == OperationPhase::Failed);
+    let has_failed = |kind| {
+        group
+            .latest_operation(kind)
+            .is_some_and(|last| last.phase == OperationPhase::Failed)
+    };
     problem_rows(group, now).next().is_some()
         || has_failed(OperationKind::Backup)
         || has_failed(OperationKind::Verification)
@@ -220,7 +224,7 @@ fn problem_rows(group: &Group, now: Timestamp) -> impl Iterator<Item = (&'static
 fn operation_rows(group: &Group, succeeded: bool, now: Timestamp) -> Rows {
     let mut rows = Vec::new();
     for (kind, name) in OPERATIONS {
-        let latest = Operation::latest(group, kind);
+        let latest = group.latest_operation(kind);
         let Some(operation) = latest.filter(|latest| (latest.phase == OperationPhase::Succeeded) == succeeded) else {
             continue;
         };

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::legacy_block;
-use bloodraven_group::view::primary;
-use bloodraven_group::{durability, standby};
+use bloodraven_group::view::legacy_block;
+use bloodraven_group::{durability, primary, standby};
 use bloodraven_health::status::readiness::{is_failing_over, reason};
 use bloodraven_health::status::standby_conditions;
 use bloodraven_types::annotation::PLANNED_FAILOVER;

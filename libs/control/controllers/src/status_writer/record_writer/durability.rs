@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::automation_hold;
-use bloodraven_failover::planned::{marked, stall};
+use bloodraven_failover::planned::{automation_hold, marked, stall};
+use bloodraven_group::deadlines;
 use bloodraven_group::ownership::claim;
-use bloodraven_group::run::deadlines;
 use bloodraven_group::run::step::{Effect, Input, LogLine, Step, Verdict, Write};
 use bloodraven_health::status::{operations, readiness, summary};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};

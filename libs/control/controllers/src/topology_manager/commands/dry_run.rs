@@ -6,9 +6,9 @@ use std::time::Duration;
 use bloodraven_failover::checks::judge::{self, Grant};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_group::run::sites::SitePair;
-use bloodraven_group::standby;
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::{primary, standby};
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
@@ -42,7 +42,7 @@ pub async fn dry_run<P: Ports, K: Sidecars, B: Bus>(
         return DryRun {
             request: asked.to_string(),
             target_site: target.clone(),
-            source_site: standby::head(group).cloned(),
+            source_site: primary::head(group).cloned(),
             time: ctx.clock.now().whole_seconds(),
             target_lag_milliseconds: None,
             missing_transactions: None,

@@ -14,8 +14,8 @@ mod target_locks;
 
 use std::time::Duration;
 
-use bloodraven_group::run::deadlines::ADMISSION_TIMEOUT;
-use bloodraven_group::run::spare_ackers::may_have_spares;
+use bloodraven_group::deadlines::ADMISSION_TIMEOUT;
+use bloodraven_group::durability::spare_ackers::may_have_spares;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{self, Waiting};

@@ -7,10 +7,9 @@
 
 use std::time::Duration;
 
-use bloodraven_group::durability;
-use bloodraven_group::run::spare_ackers;
+use bloodraven_group::durability::{self, spare_ackers};
+use bloodraven_group::primary::is_primary_terminating;
 use bloodraven_group::view::points_to;
-use bloodraven_group::view::work::is_primary_terminating;
 use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_reconcile::repair::receiver::ReceiverFault;
 use bloodraven_reconcile::replica::{Desired, Mandate, RecordChange, Spare};

@@ -5,8 +5,8 @@ use bloodraven_group::ownership::claim;
 use bloodraven_health::kills::{KillReason, Obstacle, Suspects};
 use bloodraven_ports::{Clock, DatabaseError, GroupStore, Ports, ServerAddress};
 use bloodraven_types::command::ProbeGrant;
-use bloodraven_types::fact::NamedSession;
 use bloodraven_types::preflight::Finding;
+use bloodraven_types::session::NamedSession;
 use bloodraven_types::{Group, SiteSpec};
 
 use crate::common::kills::Kills;

@@ -8,7 +8,7 @@ use bloodraven_failover::emergency;
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::{history, standby};
 use bloodraven_health::blocked_primary;
-use bloodraven_health::detection::{LastPrimary, PrimaryState, derive_primary_state};
+use bloodraven_health::detection::{self, LastPrimary, PrimaryState, derive_primary_state};
 use bloodraven_health::fitness::Tracker;
 use bloodraven_health::last_working::LastWorking;
 use bloodraven_health::renewals::LastRenewal;
@@ -201,7 +201,7 @@ impl<P: Ports, B: Bus> LossDetector<P, B> {
             Some(lost.clone()).filter(|lost| emergency::can_handle_loss(group, lost))
         } else {
             // Until its next probes, a primary that has just been re-asserted still appears read-only.
-            let is_outdated = |since| now.saturating_sub(since) < without_writer::debounce_period(&group.spec);
+            let is_outdated = |since| now.saturating_sub(since) < detection::debounce_period(&group.spec);
             without_writer::detect_loss(group, detectors, &self.last, &sight, lease, lasting)
                 .filter(|_| !self.reassert.1.is_some_and(is_outdated))
         };
@@ -315,7 +315,7 @@ impl<P: Ports, B: Bus> LossDetector<P, B> {
             return false;
         };
         lost.source.as_ref() != Some(&record.target)
-            && now.saturating_sub(*since) < without_writer::debounce_period(&group.spec)
+            && now.saturating_sub(*since) < detection::debounce_period(&group.spec)
     }
 
     /// The run ID of the emergency failover that this loss starts, or has started and that is waiting. The ID is stable

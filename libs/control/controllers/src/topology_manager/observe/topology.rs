@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_group::{history, standby};
+use bloodraven_group::{history, primary};
 use bloodraven_health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
 use bloodraven_health::fitness::Tracker;
 use bloodraven_health::readers::Readers;
@@ -301,7 +301,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 self.fitness.record_probe(&group, name, answer, now, monotonic);
                 self.changes += u64::from(findings.generation.replace(generation) != Some(generation));
                 // The primary has no source to converge on.
-                if answer.serves_writes() || standby::is_head(&group, name) {
+                if answer.serves_writes() || primary::is_head(&group, name) {
                     findings.set_convergence(None);
                 }
                 findings.probe = Some(look);

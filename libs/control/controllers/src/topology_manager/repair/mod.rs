@@ -18,8 +18,8 @@ pub mod schedule;
 pub(super) mod standby;
 pub(super) mod stopped_members;
 
+use bloodraven_group::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_ports::{Authority, Clock, DatabaseError, GroupStore, Locked, Ports, ServerAddress, StoreError};
 use bloodraven_reconcile::repair;
 use bloodraven_reconcile::repair::reassert::ReassertObstacle;

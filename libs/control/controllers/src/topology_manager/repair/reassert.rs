@@ -1,7 +1,7 @@
 //! The re-assert: makes the recorded primary writable again if every other site is read-only and the primary lacks no
 //! transaction (PF-HEA-02).
 
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::probe_results::ProbeResults;
 use bloodraven_ports::{Clock, GroupStore, Ports, ServerObservation, Sidecars};
 use bloodraven_reconcile::repair::{self, IdentifiedPrimary, reassert as rule};
 use bloodraven_types::group::GroupStatus;

@@ -19,8 +19,9 @@ mod reservation;
 
 pub use begin::{begin, begin_automatic};
 use bloodraven_group::fitness::is_paused;
+use bloodraven_group::primary;
 use bloodraven_group::restore::deferred;
-use bloodraven_group::view::{primary, work};
+use bloodraven_group::view::work;
 use bloodraven_ports::{Clock, GroupStore, Ports};
 use bloodraven_reconcile::repair::reclone as rule;
 use bloodraven_reconcile::repair::reclone::{Progress, Survey, SurveyError};

@@ -2,8 +2,7 @@
 //! probe.
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::primary;
-use bloodraven_group::{durability, site_data, standby};
+use bloodraven_group::{durability, primary, site_data};
 use bloodraven_ports::{Clock, Ports};
 use bloodraven_reconcile::repair::reclone;
 use bloodraven_reconcile::replica::ConvergenceResult;
@@ -170,7 +169,7 @@ async fn reconcile_semi_sync<P: Ports>(
     generation: &Generation,
 ) -> Option<Option<String>> {
     // The replicas of a standby acknowledge already, so that commits can begin with the cutover.
-    if !durability::manages_semi_sync(group) || standby::is_head(group, &site.name) {
+    if !durability::manages_semi_sync(group) || primary::is_head(group, &site.name) {
         return Some(None);
     }
     let _step = begin_convergence(ctx, group, site, generation)?;

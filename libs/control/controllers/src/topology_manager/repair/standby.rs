@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::standby::{self, Mark, after_cutover, succession};
-use bloodraven_group::{fitness, restore};
+use bloodraven_group::standby::{self, Mark, after_cutover};
+use bloodraven_group::{fitness, primary, restore, succession};
 use bloodraven_ports::{Clock, GroupStore, Ports, Sidecars, SourceRead, StoreError};
 use bloodraven_reconcile::standby::head::{self, Servers};
 use bloodraven_reconcile::standby::record::{self, Followed};
@@ -94,7 +94,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             };
             let news = async {
                 let has_news = |now: &Arc<Group>| {
-                    now.annotations != known.annotations || standby::head(now) != standby::head(&known)
+                    now.annotations != known.annotations || primary::head(now) != primary::head(&known)
                 };
                 watched.wait_for(has_news).await.is_ok()
             };
@@ -125,7 +125,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             group = self.choose_head(group).await?;
         }
         let Some(head) = standby::status(&group)
-            .and(standby::head(&group))
+            .and(primary::head(&group))
             .and_then(|head| group.site(head))
             .cloned()
         else {
@@ -138,7 +138,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
             if let Some(status) = group.status.source.as_deref_mut().filter(|_| stopped.is_some()) {
                 status.writes_stopped.clone_from(&stopped);
             }
-            if let Some(followed) = followed.as_ref().filter(|_| standby::is_head(group, &head.name)) {
+            if let Some(followed) = followed.as_ref().filter(|_| primary::is_head(group, &head.name)) {
                 record::observe(group, &head.name, followed, now);
             }
         };
@@ -200,7 +200,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         let is_first = standby::status(&group).is_none();
         let own = self.find_own_history(&mut group).await?;
         let Some(site) = head::choose(&group, &servers, own.as_ref(), self.ctx.clock.now())
-            .filter(|site| is_first || !standby::is_head(&group, site))
+            .filter(|site| is_first || !primary::is_head(&group, site))
         else {
             return Ok(group);
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_group::view::primary;
+use bloodraven_group::primary;
 use bloodraven_ports::{Clock, Ports, Sidecars};
 use bloodraven_reconcile::replica::{Desired, Mandate, StoppedMember};
 use bloodraven_types::Group;

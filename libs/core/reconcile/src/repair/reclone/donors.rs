@@ -2,11 +2,10 @@
 
 use std::cmp::Reverse;
 
-use bloodraven_group::durability;
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::lineage::{History, SiteData};
-use bloodraven_group::view::primary;
-use bloodraven_group::view::probe_results::{ProbeResults, observation_of};
+use bloodraven_group::probe_results::{ProbeResults, observation_of};
+use bloodraven_group::{durability, primary};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{FullCopy, SiteJob};
 use bloodraven_types::observation::ServerObservation;

@@ -1,6 +1,6 @@
 //! The reasons why a reclone cannot start.
 
-use bloodraven_group::view::probe_results::ProbeError;
+use bloodraven_group::probe_results::ProbeError;
 use bloodraven_gtid::ParseGtidError;
 use bloodraven_types::SiteName;
 

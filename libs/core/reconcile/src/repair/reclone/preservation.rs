@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_group::names::format_name_list;
+use bloodraven_group::probe_results::{ProbeResults, observation_of};
 use bloodraven_group::site_data::has_discarded_data;
-use bloodraven_group::view::probe_results::{ProbeResults, observation_of};
 use bloodraven_group::view::recorded::count_transactions;
-use bloodraven_group::view::{gtids, primary};
-use bloodraven_group::{durability, fitness, tail};
+use bloodraven_group::{durability, fitness, gtids, primary, tail};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::fitness::SiteProblem;

@@ -9,9 +9,8 @@
 
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::lineage::tombstones::with_tombstone_in;
-use bloodraven_group::view::gtids;
-use bloodraven_group::view::probe_results::{ProbeResults, observation_of};
-use bloodraven_group::{site_data, standby};
+use bloodraven_group::probe_results::{ProbeResults, observation_of};
+use bloodraven_group::{gtids, site_data, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::sql::GTID_TAG_PRIVILEGE;

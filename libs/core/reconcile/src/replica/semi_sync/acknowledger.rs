@@ -3,12 +3,11 @@
 //! A replica is listed when it can acknowledge, and no earlier: an emergency failover waits for every listed site, and a server
 //! that is empty or has just been cloned cannot show what it has acknowledged.
 
-use bloodraven_group::durability::{self, AckDuty};
+use bloodraven_group::durability::{self, AckDuty, spare_ackers};
 use bloodraven_group::fitness::{self, code};
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::restore;
-use bloodraven_group::run::spare_ackers;
-use bloodraven_group::view::{points_to, primary};
+use bloodraven_group::view::points_to;
+use bloodraven_group::{primary, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::Timestamp;
 use bloodraven_types::fitness::SiteJob;

@@ -4,7 +4,7 @@
 //! while it follows the target. It stays in `status.semiSync.ackers`, so an emergency failover stops and surveys it as
 //! usual. If the run does not promote the target, convergence points it at the primary again.
 
-use bloodraven_group::run::spare_ackers;
+use bloodraven_group::durability::spare_ackers;
 use bloodraven_group::view::{ServerView, points_to};
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::fitness::settings;

@@ -1,6 +1,6 @@
 //! Server responses of a healthy group, for the checks that use live evidence.
 
-use bloodraven_group::view::probe_results::{ProbeError, ProbeResults};
+use bloodraven_group::probe_results::{ProbeError, ProbeResults};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyedSite};
 use bloodraven_types::observation::{Channel, GtidMode, ServerObservation};
 use bloodraven_types::{ConfigDuration, SiteRole};

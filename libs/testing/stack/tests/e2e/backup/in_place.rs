@@ -50,7 +50,9 @@ pub(super) async fn assert_restore_fails(stack: &Stack, reason: &str) -> TestRes
 
 async fn wait_for_message(stack: &Stack, text: &str) -> TestResult {
     let has_text = |group: &Group| {
-        Operation::latest(group, OperationKind::Restore).is_some_and(|restore| restore.message.contains(text))
+        group
+            .latest_operation(OperationKind::Restore)
+            .is_some_and(|restore| restore.message.contains(text))
     };
     stack.wait_until(text, SCENARIO_TIMEOUT * 3, has_text).await?;
     Ok(())

@@ -100,7 +100,7 @@ async fn no_failover_waits_for_a_backup() -> TestResult {
     stack.restart(Component::Backup).await?;
     let id = stack.request_operation(OperationKind::Backup).await?;
     let is_cloning = |group: &Group| {
-        let backup = Operation::latest(group, OperationKind::Backup);
+        let backup = group.latest_operation(OperationKind::Backup);
         backup.is_some_and(|backup| backup.id == id && backup.step == "Cloning" && backup.warnings.is_empty())
     };
     stack.wait_until("the clone", SCENARIO_TIMEOUT * 2, is_cloning).await?;

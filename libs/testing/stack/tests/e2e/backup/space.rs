@@ -2,7 +2,7 @@
 
 use bloodraven_group::restore::unfinished;
 use bloodraven_stack::{Component, Stack, Storage};
-use bloodraven_types::backup::{Operation, OperationKind};
+use bloodraven_types::backup::OperationKind;
 
 use super::checks::{PADDING, start};
 use crate::fleet::fixture::{
@@ -17,7 +17,7 @@ const AMPLE_MIB: u64 = 1200;
 async fn refusal(stack: &Stack) -> TestResult<String> {
     let id = stack.request_operation(OperationKind::Restore).await?;
     let decided = stack.wait_until("a refusal or the point of no return", SCENARIO_TIMEOUT * 3, |group| {
-        let restore = Operation::latest(group, OperationKind::Restore);
+        let restore = group.latest_operation(OperationKind::Restore);
         unfinished(group).is_some() || restore.is_some_and(|restore| restore.id == id && !restore.is_running())
     });
     let group = decided.await?;

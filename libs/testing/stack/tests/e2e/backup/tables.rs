@@ -171,7 +171,11 @@ async fn a_load_continues_after_failovers() -> TestResult {
         let query =
             format!("loaded FROM restored_stats._bloodraven_restore WHERE part = '{part}' AND loaded > {known}");
         eventually(&query, SCENARIO_TIMEOUT * 3, async || {
-            let load = Operation::latest(&stack.read_group().await?, OperationKind::TableRestore).cloned();
+            let load = stack
+                .read_group()
+                .await?
+                .latest_operation(OperationKind::TableRestore)
+                .cloned();
             assert!(load.as_ref().is_none_or(Operation::is_running), "{load:#?}");
             Ok(Some(select(&stack, site, &query).await?.parse::<u64>()?))
         })
@@ -190,7 +194,8 @@ async fn a_load_continues_after_failovers() -> TestResult {
         .query_drop("LOCK TABLES restored_stats._bloodraven_restore READ")
         .await?;
     let waits = stack.wait_until("a wait for the replica", SCENARIO_TIMEOUT, |group| {
-        Operation::latest(group, OperationKind::TableRestore)
+        group
+            .latest_operation(OperationKind::TableRestore)
             .is_some_and(|load| load.message.contains("\"ord\" to catch up"))
     });
     waits.await?;

@@ -1,7 +1,7 @@
 //! Schedules the check of the primary's host, and applies its result.
 
 use bloodraven_health::detection::PrimaryState;
-use bloodraven_health::host_silence::host_check_time;
+use bloodraven_health::detection::host_silence::host_check_time;
 use bloodraven_ports::{Bus, Clock, HostResponse, Ports};
 use bloodraven_types::Group;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::restore::deferred;
-use bloodraven_group::view::{primary, recorded, work};
-use bloodraven_group::{durability, site_data};
+use bloodraven_group::view::{recorded, work};
+use bloodraven_group::{durability, primary, site_data};
 use bloodraven_ports::{
     Authority, Clock, DatabaseError, DatabaseSession, GroupStore, Locked, Ports, ReplicationSource, ServerAddress,
 };

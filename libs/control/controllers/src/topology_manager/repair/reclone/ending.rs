@@ -1,7 +1,8 @@
 //! The outcomes of a reclone: the site replicates from the primary, has become the primary, or the reclone fails.
 
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::{primary, work};
+use bloodraven_group::primary;
+use bloodraven_group::view::work;
 use bloodraven_ports::{Authority, Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_reconcile::repair::reclone as rule;
 use bloodraven_reconcile::repair::reclone::Progress;

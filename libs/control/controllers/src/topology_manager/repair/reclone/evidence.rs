@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::view::gtids;
+use bloodraven_group::gtids;
 use bloodraven_ports::{Clock, DatabaseSession, Ports};
 use bloodraven_reconcile::repair::reclone as rule;
 use bloodraven_reconcile::repair::reclone::Inventories;

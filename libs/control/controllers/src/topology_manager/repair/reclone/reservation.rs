@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bloodraven_group::lineage::tombstones::tombstones_for;
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::view::{primary, work};
+use bloodraven_group::primary;
+use bloodraven_group::view::work;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports};
 use bloodraven_reconcile::repair::reclone::reservation::Reservation;

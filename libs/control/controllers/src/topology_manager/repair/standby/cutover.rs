@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use bloodraven_group::lineage::record_promotion;
 use bloodraven_group::ownership::claim::{self, Claim};
-use bloodraven_group::standby::{self, Mark, succession};
+use bloodraven_group::probe_results::ProbeResults;
+use bloodraven_group::standby::{self, Mark};
 use bloodraven_group::view::ServerView;
-use bloodraven_group::view::probe_results::ProbeResults;
+use bloodraven_group::{primary, succession};
 use bloodraven_ports::{
     Clock, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation, Sidecars, SourceRead, StoreError,
 };
@@ -247,7 +248,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
         }
         // A former primary that takes over again is the one place where its own are resolved.
         let is_former_primary =
-            succession::own_history(group).is_some_and(|own| own.former_primary.as_ref() == standby::head(group));
+            succession::own_history(group).is_some_and(|own| own.former_primary.as_ref() == primary::head(group));
         if matches!(&verdict, Verdict::Proceed(outcome) if !outcome.is_forced)
             && !is_former_primary
             && let Some(xid) = head.list_prepared_xa().await?.unwrap_or_default().first()
@@ -436,7 +437,7 @@ fn check_request(group: &Group, known: &Group, head: &SiteSpec) -> Result<(), Bl
         && group.annotation(CUTOVER) == known.annotation(CUTOVER)
         && group.spec.source == known.spec.source
         && standby::status(group).is_some()
-        && standby::is_head(group, &head.name);
+        && primary::is_head(group, &head.name);
     is_same.then_some(()).ok_or_else(changed)
 }
 

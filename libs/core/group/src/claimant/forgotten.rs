@@ -11,9 +11,8 @@ use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteState};
 
 use crate::fitness::{self, code};
+use crate::primary::{self, is_primary_terminating};
 use crate::standby::{self, SEED_CLAIM_HOLDER};
-use crate::view::primary;
-use crate::view::work::is_primary_terminating;
 
 /// The limit of a claim without a TTL. It leaves the handover of a terminating primary half of its time.
 const DEFAULT_OUTAGE_LIMIT: Duration = Duration::from_secs(30);
@@ -38,7 +37,7 @@ pub fn outage_limit(claim: &ClaimStatus) -> Option<ConfigDuration> {
 ///
 /// A primary that is merely unreachable for the controllers does not count. Nor does a group that has never had a primary,
 /// whose first data a tool may still be loading.
-pub(super) fn is_claim_needed(group: &Group) -> bool {
+pub(crate) fn is_claim_needed(group: &Group) -> bool {
     if standby::is_standby(group) {
         return group.annotation(CUTOVER).is_some();
     }

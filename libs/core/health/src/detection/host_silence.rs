@@ -11,8 +11,7 @@ use std::time::Duration;
 use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::{GroupSpec, SiteName};
 
-use super::detection::{LastPrimary, SiteDetector};
-use super::without_writer::debounce_period;
+use crate::detection::{LastPrimary, SiteDetector, debounce_period};
 
 /// A replica has lost contact only after this long without an event, and after missing two heartbeats.
 const MIN_REPLICA_SILENCE: Duration = Duration::from_millis(500);

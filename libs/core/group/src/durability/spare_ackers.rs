@@ -7,8 +7,7 @@ use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{GroupStatus, SpareAckers};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, SiteName, SiteRole, SiteSpec};
 
-use crate::view::primary;
-use crate::{durability, fitness};
+use crate::{durability, fitness, primary};
 
 /// The sites to attach to the target, given the replicas that acknowledge the source's commits right now. Empty unless
 /// both the source and the target then have enough acknowledgers.

@@ -12,21 +12,23 @@
 //! None of them is a reason to make a site writable. That takes the proof of a failover or of a
 //! [re-assert](crate::repair::reassert::identify_primary).
 
+use bloodraven_types::annotation::{self, TERMINATING_PRIMARY};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp, annotation};
+use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 
-use super::recorded::status_of;
+use crate::history;
 use crate::ownership::claim;
 use crate::run::follow_up;
 use crate::run::stage::{PromotionStage, promotion_stage};
-use crate::{history, standby};
+use crate::standby::{self, generation, status};
+use crate::view::recorded::status_of;
 
 /// `status.activeSite`, which follows a promotion one probe later. In a [standby] it is the head, which is
 /// read-only.
 pub fn observed(group: &Group) -> Option<&SiteName> {
     let active = group.status.active_site.as_ref();
-    active.filter(|active| !standby::is_standby(group) || standby::is_head(group, active))
+    active.filter(|active| !standby::is_standby(group) || is_head(group, active))
 }
 
 /// The spec of the [`observed`] primary.
@@ -63,7 +65,7 @@ pub fn last_known(group: &Group) -> Option<&SiteName> {
 /// Returns the site to route clients to, or `None` during a failover or if the primary is unknown.
 pub fn published(group: &Group) -> Option<&SiteName> {
     if standby::is_standby(group) {
-        return standby::head(group);
+        return head(group);
     }
     if let Some(emergency) = group.status.emergency.as_ref().filter(|run| run.is_live()) {
         if emergency.phase == EmergencyPhase::Publishing {
@@ -133,4 +135,25 @@ fn restored_source(group: &Group) -> Option<(Timestamp, SiteName)> {
 /// Whether the group has a write lease, or has opted out of its proof.
 pub fn is_replaced_automatically(group: &Group) -> bool {
     group.spec.write_lease.enabled || group.annotation(annotation::EMERGENCY_WITHOUT_LEASE) == Some("true")
+}
+
+/// The site of a standby that replicates from the source. Until one is chosen, that is the former primary.
+pub fn head(group: &Group) -> Option<&SiteName> {
+    generation(group)?;
+    if status(group).is_none() {
+        return verified_primary_since_probe(group).or(group.status.active_site.as_ref());
+    }
+    let record = history::failover_record(group).ok()??;
+    Some(&group.site(&record.target)?.name)
+}
+
+/// Whether this site is the [`head()`].
+pub fn is_head(group: &Group, site: &SiteName) -> bool {
+    head(group) == Some(site)
+}
+
+/// Whether the admission controller has seen that the primary's pod is terminating.
+pub fn is_primary_terminating(group: &Group) -> bool {
+    let primary = observed(group);
+    primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str()))
 }

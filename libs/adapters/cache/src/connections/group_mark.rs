@@ -5,8 +5,7 @@
 use bloodraven_ports::CacheError;
 use redis::{Cmd, Value, cmd};
 
-use crate::connections::Connection;
-use crate::observe::text;
+use crate::connections::{Connection, text};
 
 const PREFIX: &str = "bloodraven-group:";
 

@@ -7,7 +7,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::SiteName;
 use bloodraven_types::observation::{GtidMode, ServerObservation};
 
-use crate::view::probe_results::ProbeResults;
+use crate::probe_results::ProbeResults;
 
 /// The precondition for the last step, `gtid_mode = ON`.
 const AWAIT_ANONYMOUS_TRANSACTIONS: &str =

@@ -3,6 +3,8 @@
 //! Each function computes the complete next status from one read of the object. The write is conditional on that read's
 //! resource version, so if two actors take the claim concurrently, one of them gets a conflict.
 
+pub mod forgotten;
+
 use std::time::Duration;
 
 use bloodraven_types::annotation::RECOVERY_CLAIM;
@@ -10,8 +12,8 @@ use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::{ConfigDuration, Epoch, Group, ObjectUid, Phase, RunId, SiteName, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
-use crate::ownership::{forgotten, hold};
-use crate::run::legacy_block;
+use crate::ownership::hold;
+use crate::view::legacy_block;
 
 /// A request for the claim.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use bloodraven_types::source::WritesStopped;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::view::work;
-use crate::{fitness, history};
+use crate::{fitness, history, standby};
 
 /// Why a site cannot be the head, as a phrase that follows its name.
 pub fn find_obstacle(group: &Group, site: &SiteName) -> Option<&'static str> {
@@ -44,7 +44,7 @@ pub fn find_obstacle(group: &Group, site: &SiteName) -> Option<&'static str> {
 /// The end of the group's own history, while no source has taken over from it. Its last transactions may have been acknowledged,
 /// and no other site need have them.
 pub fn own_history(group: &Group) -> Option<&WritesStopped> {
-    let stopped = super::status(group)?.writes_stopped.as_ref();
+    let stopped = standby::status(group)?.writes_stopped.as_ref();
     stopped.filter(|stopped| !stopped.superseded && stopped.former_primary.is_some())
 }
 

@@ -2,8 +2,7 @@
 
 use bloodraven_types::{Group, PlannedFailover, Timestamp};
 
-use crate::history;
-use crate::run::deadlines;
+use crate::{deadlines, history};
 
 /// Whether the status can be used for validation (PF-ADM-10).
 #[derive(Clone, Debug, PartialEq, Eq)]
