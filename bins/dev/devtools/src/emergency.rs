@@ -1,4 +1,4 @@
-//! `cargo xtask test emergency --json`: runs emergency failovers on real servers with default settings, and prints
+//! `cargo xtask bench emergency`: runs emergency failovers on real servers with default settings, and prints
 //! write outages and data loss as JSON.
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! bloodraven-devtools: development tasks that use real servers. It is built and started by `cargo xtask lab`,
-//! `cluster`, `compose`, `chaos`, `demo`, `bench` and `test emergency --json`.
+//! `cluster`, `compose`, `chaos`, `demo` and `bench`.
 
 mod bench;
 mod cluster;
@@ -47,7 +47,6 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
             let _heartbeat = Heartbeat::begin("running scenarios");
             bloodraven_chaos::run(workspace, options)
         }
-        Task::Test(options) if options.json => emergency::run(workspace, options.times),
         Task::Situations { dir } => situations::print(dir),
         Task::Layers
         | Task::Schema(_)

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
-use bloodraven_server_binaries::Part;
 use bloodraven_tasks::{Workspace, remove_package_env};
 
 use crate::prepare::{Build, DEVTOOLS, Prerequisites, prepare};
@@ -33,18 +32,6 @@ pub(crate) fn build_binary(workspace: &Workspace, build: Build) -> anyhow::Resul
         release: false,
     };
     Ok(prepare(workspace, &needed)?.join(build.program()))
-}
-
-/// Prepares the servers and binaries for emergency failovers, and executes devtools to run them.
-pub(crate) fn emergency(workspace: &Workspace) -> anyhow::Result<()> {
-    let needed = Prerequisites {
-        what: "emergency failovers on real servers",
-        parts: &[Part::Nats, Part::Mysql, Part::Kube],
-        build: Build::Everything,
-        release: false,
-    };
-    let programs = prepare(workspace, &needed)?;
-    exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
 }
 
 /// Prints the table of results that the tests wrote to `dir`.

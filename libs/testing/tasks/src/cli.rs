@@ -233,18 +233,11 @@ pub struct Test {
     #[arg(long, value_name = "COMMIT", requires = "changed")]
     pub since: Option<String>,
     /// Run the full-stack tests on a release build of the components.
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long)]
     pub release: bool,
     /// Use `cargo test` even if cargo-nextest is installed.
     #[arg(long)]
     pub no_nextest: bool,
-    /// With the filter `emergency`: run emergency failovers on real servers instead, and print write outages and data
-    /// loss as JSON.
-    #[arg(long)]
-    pub json: bool,
-    /// With `--json`: how many times to kill mysqld.
-    #[arg(long, requires = "json", default_value_t = 10)]
-    pub times: usize,
 }
 
 /// A test level. The fastest comes first.

@@ -3,7 +3,7 @@
 //! ```text
 //! cargo xtask ─► bloodraven-xtask: layers, test, sim, ledger, images, release, lab install; servers and builds side by side
 //!                 ├─► bloodraven-generator: schema, crd, reference
-//!                 └─► bloodraven-devtools: lab, cluster, compose, chaos, demo, test emergency --json
+//!                 └─► bloodraven-devtools: lab, cluster, compose, chaos, demo, bench
 //! ```
 //!
 //! All three binaries parse the same command line, so usage errors are reported before the other two are built.

@@ -32,12 +32,6 @@ use crate::prepare::{Build, Prerequisites, prepare};
 
 /// Runs the levels and prints a summary. Fails if a test failed or a level could not run.
 pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
-    if options.json {
-        return match options.filter.as_deref() {
-            Some("emergency") => helper::emergency(workspace),
-            Some(_) | None => bail!("--json requires the filter `emergency`: `cargo xtask test emergency --json`"),
-        };
-    }
     let begin = Instant::now();
     let (counts, long) = run_levels(workspace, options)?;
     report(&counts);
