@@ -11,7 +11,7 @@ use bloodraven_ports::ServerAddress;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteRole};
+use bloodraven_types::{Group, ProblemCode, SiteRole};
 use jiff::Timestamp;
 use tokio::time::timeout;
 
@@ -140,9 +140,9 @@ pub(crate) fn describe_unlogged_changes(group: &Group) -> Option<String> {
     let primary = &group.status.lineage.first()?.site;
     let problems = fitness::recorded_problems(group, primary);
     let codes = [
-        fitness::code::UNLOGGED_WRITES,
-        fitness::code::BINLOG_FILTER,
-        fitness::code::BINLOG_UNUSABLE,
+        ProblemCode::UnloggedWrites,
+        ProblemCode::BinlogFilter,
+        ProblemCode::BinlogUnusable,
     ];
     let code = codes.into_iter().find(|code| fitness::has_problem(&problems, code))?;
     Some(format!(

@@ -12,7 +12,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{EMERGENCY_WITHOUT_LEASE, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole, SiteState, plugin};
+use bloodraven_types::{EmergencyFailover, Group, ProblemCode, SiteName, SiteRole, SiteState, plugin};
 use serde_json::json;
 
 use super::api::GroupPatch;
@@ -68,7 +68,7 @@ pub(crate) fn best_site(group: &Group) -> Option<&SiteName> {
 }
 
 fn is_restored(group: &Group, site: &SiteName) -> bool {
-    !fitness::has_problem(&fitness::recorded_problems(group, site), fitness::code::NOT_RESTORED)
+    !fitness::has_problem(&fitness::recorded_problems(group, site), ProblemCode::NotRestored)
 }
 
 /// Whether the site is a candidate already, and the failover waits for the consent of the lost ones.
@@ -166,7 +166,7 @@ fn has_usable_data(group: &Group, site: &SiteName) -> bool {
         status.state == SiteState::ReadOnly
             && durability::can_replicate(status)
             && status.gtid_executed.as_deref() != Some("")
-            && !fitness::has_problem(&status.problems, fitness::code::SERVER_REPLACED)
+            && !fitness::has_problem(&status.problems, ProblemCode::ServerReplaced)
     })
 }
 

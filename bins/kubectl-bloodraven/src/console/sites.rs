@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::{durability, primary};
 use bloodraven_health::status::availability::is_caught_up;
 use bloodraven_types::enums::{ConvergenceState, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
+use bloodraven_types::{Group, Phase, ProblemCode, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 use serde_json::{Value, json};
 
 use super::site_actions;
@@ -37,7 +37,7 @@ pub(super) fn site(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Val
         status
             .problems
             .iter()
-            .map(|problem| Level::Warning.explained(&problem.code, &problem.message)),
+            .map(|problem| Level::Warning.explained(problem.code.as_str(), &problem.message)),
     );
     parts.extend(
         status
@@ -131,8 +131,12 @@ fn link(group: &Group, status: &SiteStatus, fault: Level) -> Badge {
         } else {
             "stopped"
         }),
-        _ if fitness::has_problem(&status.problems, code::APPLIER_STALLED) => Level::Warning.badge("not applying"),
-        _ if fitness::has_problem(&status.problems, code::RECEIVER_STALLED) => Level::Warning.badge("not receiving"),
+        _ if fitness::has_problem(&status.problems, ProblemCode::ApplierStalled) => {
+            Level::Warning.badge("not applying")
+        }
+        _ if fitness::has_problem(&status.problems, ProblemCode::ReceiverStalled) => {
+            Level::Warning.badge("not receiving")
+        }
         None => Level::Neutral.badge("lag unknown"),
         Some(lag) => {
             let level = if is_caught_up(group, status) {
@@ -157,7 +161,7 @@ fn components(group: &Group, spec: &SiteSpec, status: &SiteStatus, fault: Level)
             None if responds(status) => Level::Healthy.badge("Sidecar"),
             None => Level::Neutral.badge("Sidecar unknown"),
         });
-        let codes = [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF];
+        let codes = [ProblemCode::GuardNotRunning, ProblemCode::EventSchedulerOff];
         // A problem of the guard is listed with the site's other problems.
         if !codes.iter().any(|code| fitness::has_problem(&status.problems, code)) {
             let is_known = responds(status) && status.sidecar_problem.is_none();

@@ -171,7 +171,7 @@ mod tests {
     fn only_a_recorded_problem_is_accepted() {
         let mut group = Fixture::idle().group();
         assert!(value(accept_data, &group, "pdx").is_none());
-        let problem = SiteProblem::new(fitness::code::DATA_MAY_DIFFER, &[SiteJob::Target], "").first_seen(now());
+        let problem = SiteProblem::new(ProblemCode::DataMayDiffer, &[SiteJob::Target], "").first_seen(now());
         for site in &mut group.status.sites {
             site.problems.push(problem.clone());
         }

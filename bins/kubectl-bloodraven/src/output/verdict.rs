@@ -8,7 +8,6 @@ use std::fmt;
 use std::time::Duration;
 
 use bloodraven_archive::running_operation;
-use bloodraven_group::fitness::code::{self, BINARY_LOGS_AT_RISK as AT_RISK};
 use bloodraven_group::ownership::claim;
 use bloodraven_group::view::work::is_replacing_data;
 use bloodraven_group::{archiver, fitness, primary, standby};
@@ -21,7 +20,7 @@ use bloodraven_types::group::{
     CACHE_READY_CONDITION, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, READY_CONDITION, SiteStatus,
 };
 use bloodraven_types::source::SourceState;
-use bloodraven_types::{Group, Phase, SiteState, Timestamp};
+use bloodraven_types::{Group, Phase, ProblemCode, SiteState, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::overdue::describe_overdue_phase;
@@ -226,10 +225,13 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
         let detail = degraded.map_or("no site accepts writes", |found| &found.message);
         return Level::Critical.explained("No primary", detail);
     };
-    if let Some(found) = degraded.filter(|found| found.reason == code::COMMITS_BLOCKED) {
+    if let Some(found) = degraded.filter(|found| found.reason == ProblemCode::CommitsBlocked.as_str()) {
         return Level::Critical.explained("Commits blocked", &found.message);
     }
-    if let Some(full) = fitness::find_problem(&fitness::recorded_problems(group, primary), code::TOO_MANY_CONNECTIONS) {
+    if let Some(full) = fitness::find_problem(
+        &fitness::recorded_problems(group, primary),
+        ProblemCode::TooManyConnections,
+    ) {
         return Level::Critical.explained("Too many connections", format!("{primary}: {}", full.message));
     }
     let of_site = |site: &SiteStatus| {
@@ -256,9 +258,13 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
 
 /// The problems that the conditions leave out, such as those of a read replica.
 fn describe_site_problem<'a>(site: &'a SiteStatus, primary: &str) -> Option<&'a str> {
-    let stall = [AT_RISK, code::APPLIER_STALLED, code::RECEIVER_STALLED]
-        .iter()
-        .find_map(|code| fitness::find_problem(&site.problems, code));
+    let stall = [
+        ProblemCode::BinaryLogsAtRisk,
+        ProblemCode::ApplierStalled,
+        ProblemCode::ReceiverStalled,
+    ]
+    .iter()
+    .find_map(|code| fitness::find_problem(&site.problems, code));
     let problem = site.sidecar_problem.as_ref().or(site.semi_sync_problem.as_ref());
     let problem = problem.or(site.message.as_ref().filter(|_| needs_repair(site)));
     let is_stopped = site.name != primary && !site.replicating && !fitness::is_under_maintenance(&site.problems);

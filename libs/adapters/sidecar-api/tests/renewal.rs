@@ -35,6 +35,7 @@ impl Responder for HealthySidecar {
             needed_key: None,
             knows_floor: true,
             server_absent_milliseconds: None,
+            standby: false,
         })
     }
 }

@@ -19,6 +19,22 @@
 //! group when the record began, and an unreachable site keeps its settings. A site that joins later is listed before it is
 //! configured to acknowledge. Until then it is like any server outside the group, whose acknowledgements the primary's
 //! count of semi-sync clients would reveal.
+//!
+//! # Example
+//!
+//! `iad` is the primary, `k` is 1, and the members are `pdx` and `ord`.
+//!
+//! ```text
+//! iad commits T1, which pdx acknowledges, and T2, which ord acknowledges. T3 waits. Then iad's node is lost
+//! pdx responds, and its receiver is stopped. That is not enough: ord can still acknowledge, and may have the only copy of T2
+//! ord responds, and its receiver is stopped. Now no member is left, so T3 can never be acknowledged
+//! the site with the most transactions is promoted. It has T1 and T2. If it lacks T3, no client was told that T3 had succeeded
+//! ```
+//!
+//! The order of the writes to the status matters for the same reason. Suppose that both replicas fail, and `iad` goes on alone. If
+//! the statement came first, `iad` could commit T4 without a copy and be lost while the status still says `k` = 1. A returning
+//! `pdx` would then be promoted with a false proof. So a change that weakens the set is recorded before its statement, and one
+//! that strengthens it only after enough members have received everything that was committed before.
 
 mod counts;
 mod opening;
@@ -31,7 +47,7 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::observation::{SemiSyncSource, ServerObservation};
-use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
+use bloodraven_types::{Group, GroupSpec, Phase, ProblemCode, RunRef, ServerUuid, SiteName, SiteState};
 pub use counts::{
     available_members, floor, has_outdated_sidecar, in_force, is_alone, is_leaving, is_waived, may_change_count,
     member_server, recorded_count, waiver_advice, will_run_alone_without,
@@ -39,14 +55,9 @@ pub use counts::{
 pub use opening::{opening_count, planned_opening_count, promotion_count, record_promotion};
 pub use reported::{has_unlimited_loss, primary_count};
 
-use crate::fitness::{self, code};
+use crate::fitness::{self};
 use crate::ownership::claim::{self, Claim};
 use crate::view::work::is_terminating;
-
-/// The problem of a surveyed site that is configured to acknowledge, although the status rules that out.
-pub const UNLISTED_ACKER: &str = "UnlistedAcknowledger";
-/// The problem of a surveyed former primary that was shut down without a fence. Its GTID set is the server's last transaction.
-pub const CONFIRMED_BY_SHUTDOWN: &str = "ConfirmedByShutdown";
 
 /// Whether the spec or the status shows that Bloodraven manages semi-sync. Otherwise users may have configured it themselves.
 pub fn manages_semi_sync(group: &Group) -> bool {
@@ -80,7 +91,7 @@ pub enum AckDuty {
 /// The duty of a replica while `primary` has the role.
 pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
     let has_old_data = fitness::status_of(group, &site.name)
-        .is_some_and(|status| fitness::has_problem(&status.problems, code::NOT_RESTORED));
+        .is_some_and(|status| fitness::has_problem(&status.problems, ProblemCode::NotRestored));
     if !is_acker(&group.spec, site) || fitness::is_paused(group, &site.name) || has_old_data {
         return AckDuty::Never;
     }
@@ -93,7 +104,7 @@ pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
         fitness::status_of(group, &site.name).is_some_and(|status| {
             status.state == SiteState::ReadOnly
                 && status.replicating
-                && !fitness::has_problem(&status.problems, code::RECEIVER_STALLED)
+                && !fitness::has_problem(&status.problems, ProblemCode::ReceiverStalled)
         })
     };
     let others = group
@@ -102,7 +113,7 @@ pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
         .iter()
         .filter(|other| other.name != *primary && other.role.may_acknowledge());
     let working = others.filter(|other| is_preferred(other) && is_working(other)).count();
-    let is_blocked = fitness::has_problem(&fitness::recorded_problems(group, primary), code::COMMITS_BLOCKED);
+    let is_blocked = fitness::has_problem(&fitness::recorded_problems(group, primary), ProblemCode::CommitsBlocked);
     if is_preferred(site) || is_blocked || working < group.spec.semi_sync.wait_count as usize {
         AckDuty::Acknowledge
     } else {
@@ -115,7 +126,7 @@ pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
 pub fn needs_acker_despite_claim(group: &Group, primary: &SiteName) -> bool {
     group.spec.wait_count().is_some()
         && matches!(claim::holder(group), Claim::Other { kind, .. } if kind != ClaimKind::Emergency)
-        && fitness::has_problem(&fitness::recorded_problems(group, primary), code::COMMITS_BLOCKED)
+        && fitness::has_problem(&fitness::recorded_problems(group, primary), ProblemCode::CommitsBlocked)
 }
 
 /// Whether a primary's commits lack acknowledgements. It still counts a replica whose connection broke without notice.
@@ -127,8 +138,9 @@ pub const fn is_starved(source: SemiSyncSource) -> bool {
 pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem]) -> bool {
     let cannot = |problem: &SiteProblem| {
         // A site that skips changes still replicates, and acknowledges when no other site can.
-        let follows = [code::REPLICATION_FILTER, code::APPLIER_SKIPS_CHANGES].contains(&problem.code.as_str());
-        let lacks_plugin = problem.code == code::SEMI_SYNC_PLUGIN_MISSING && problem.prevents(SiteJob::Acknowledger);
+        let follows = [ProblemCode::ReplicationFilter, ProblemCode::ApplierSkipsChanges].contains(&problem.code);
+        let lacks_plugin =
+            problem.code == ProblemCode::SemiSyncPluginMissing && problem.prevents(SiteJob::Acknowledger);
         problem.prevents(SiteJob::Replica) && !follows || lacks_plugin
     };
     site.role.may_acknowledge()

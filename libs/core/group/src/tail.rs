@@ -7,9 +7,9 @@ use bloodraven_types::enums::{DivergentTail, EmergencyOutcome};
 use bloodraven_types::lineage::ReplacedPrimary;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, ProblemCode, SiteName, Timestamp};
 
-use crate::fitness::{self, code};
+use crate::fitness::{self};
 use crate::run::follow_up;
 
 /// Why a client may have been told that a site's errant transactions are committed.
@@ -73,12 +73,12 @@ pub fn check_commits_waited(
     let (saved, source) = (saved_tail(group, replaced), fitness::status_of(group, &replaced.site));
     let has_problem = |code| source.is_some_and(|source| fitness::has_problem(&source.problems, code));
     // The sidecar sees a shutdown if it is running, and the logs show one if it was completed.
-    if has_problem(code::UNFENCED_SHUTDOWN) || saved.is_some_and(|saved| saved.unfenced_shutdown_time.is_some()) {
+    if has_problem(ProblemCode::UnfencedShutdown) || saved.is_some_and(|saved| saved.unfenced_shutdown_time.is_some()) {
         return Err(Doubt::ShutDown);
     }
     // A server starts read-only, so only an administrator can commit after a start that followed its loss.
     let server_start = server_start.max(saved.and_then(|saved| saved.server_start_time));
-    if server_start >= Some(replaced.start_time.whole_seconds()) || has_problem(code::WRITTEN_AFTER_FENCE) {
+    if server_start >= Some(replaced.start_time.whole_seconds()) || has_problem(ProblemCode::WrittenAfterFence) {
         return Err(Doubt::WrittenLater);
     }
     Ok(())

@@ -40,8 +40,10 @@ pub enum ProbeOutcome {
     Responded(Box<ServerObservation>),
     /// The server is running, but rejected the probe because it has too many connections.
     TooManyConnections(String),
-    /// The server did not respond within the probe's deadline, or the response was invalid.
+    /// The connection was refused or failed, or the response was invalid.
     Unresponsive(String),
+    /// Nothing arrived within the probe's deadline.
+    TimedOut(String),
 }
 
 /// The state that is kept for one site between probes.
@@ -225,6 +227,7 @@ impl SiteDetector {
         monotonic: Duration,
     ) -> bool {
         let before = self.status.state;
+        self.status.probe_timed_out = matches!(look, ProbeOutcome::TimedOut(_));
         match look {
             ProbeOutcome::Responded(observation) => self.record_response(spec, site, observation, now, monotonic),
             ProbeOutcome::TooManyConnections(detail) => {
@@ -234,7 +237,7 @@ impl SiteDetector {
                 self.status.last_seen = Some(now.whole_seconds());
                 self.status.state = SiteState::Saturated;
             }
-            ProbeOutcome::Unresponsive(detail) => {
+            ProbeOutcome::Unresponsive(detail) | ProbeOutcome::TimedOut(detail) => {
                 self.record_failure(detail);
                 self.failures = self.failures.saturating_add(1);
                 if self.failures >= spec.failure_threshold {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
-use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+use bloodraven_group::fitness::{self};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteState, Timestamp};
 
 use super::detection::{LastPrimary, SiteDetector};
 use crate::fitness::Tracker;
@@ -29,7 +29,7 @@ impl LastWorking {
         else {
             return Self::default();
         };
-        let stall = fitness::find_problem(&status.problems, code::COMMITS_BLOCKED);
+        let stall = fitness::find_problem(&status.problems, ProblemCode::CommitsBlocked);
         Self {
             time: stall.map_or(status.last_seen, |stall| stall.since),
             was_working: stall.is_none(),

@@ -1,12 +1,12 @@
 //! Derives the topology from the probes of all sites: the active site, and the replicas that can serve reads.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::run::follow_up;
 use bloodraven_group::{primary, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, GroupSpec, ProblemCode, ServerUuid, SiteName, SiteRole, SiteState};
 
 /// Returns the only writable site if it is promotable and has not been replaced. Returns `None` if a second site of any role is writable. For a standby,
 /// returns its head unless that is unreachable.
@@ -93,10 +93,10 @@ pub fn can_serve_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
 /// Whether a site must not serve reads, whatever the state of the primary.
 pub(super) fn is_unfit_for_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
     let distorts_reads = [
-        code::PAUSED,
-        code::UNTIL_CONDITION,
-        code::SOURCE_HISTORY_SHRANK,
-        code::NOT_RESTORED,
+        ProblemCode::Paused,
+        ProblemCode::UntilCondition,
+        ProblemCode::SourceHistoryShrank,
+        ProblemCode::NotRestored,
     ];
     distorts_reads
         .iter()

@@ -1,10 +1,10 @@
 //! Checks that acknowledged writes have a second copy, or that the group has chosen to do without one.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::{durability, primary};
 use bloodraven_types::annotation::WAIVE_MIN_WAIT_COUNT;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, kubectl, plugin};
+use bloodraven_types::{Group, ProblemCode, kubectl, plugin};
 
 use crate::finding::Finding;
 
@@ -72,7 +72,7 @@ fn check_site(group: &Group, status: &SiteStatus) -> Option<Finding> {
 /// The primary's own `problem` names an unknown semi-sync client or an old sidecar. A replica's plugin is not part of it.
 fn report_lone_primary(group: &Group, problem: Option<&str>) -> Finding {
     let sites = group.status.sites.iter();
-    let lacking = sites.filter(|site| fitness::has_problem(&site.problems, code::SEMI_SYNC_PLUGIN_MISSING));
+    let lacking = sites.filter(|site| fitness::has_problem(&site.problems, ProblemCode::SemiSyncPluginMissing));
     let lacking: Vec<&str> = lacking.map(|site| site.name.as_str()).collect();
     let (cause, fix) = if lacking.is_empty() {
         let fix = format!(

@@ -164,7 +164,7 @@ fn check_fitness(group: &Group, objects: &Objects) -> Vec<Finding> {
         for problem in status
             .problems
             .iter()
-            .filter(|problem| !named(&site.name, &problem.code))
+            .filter(|problem| !named(&site.name, problem.code.as_str()))
         {
             let job = if is_primary { SiteJob::Source } else { SiteJob::Target };
             let severity = match site.role {
@@ -172,7 +172,7 @@ fn check_fitness(group: &Group, objects: &Objects) -> Vec<Finding> {
                 SiteRole::PrimaryCandidate if problem.prevents(job) => Severity::Error,
                 SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => Severity::Warning,
             };
-            found.push(Finding::of_problem(severity, &problem.code, &problem.message).at_site(&site.name));
+            found.push(Finding::of_problem(severity, problem.code.as_str(), &problem.message).at_site(&site.name));
         }
     }
     found

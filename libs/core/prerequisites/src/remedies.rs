@@ -25,7 +25,7 @@ pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
         for violation in find_violations(group, spec, &all, view.primary.as_ref()) {
             let (severity, detail) = (rate(&violation, spec.role), &violation.evidence.detail);
             let finding = match &violation.problem {
-                Some(problem) => Finding::of_problem(severity, &problem.code, detail),
+                Some(problem) => Finding::of_problem(severity, problem.code.as_str(), detail),
                 None => Finding::new(severity, detail),
             };
             let finding = finding.at_site(site).with_fix(violation.evidence.fix);

@@ -13,6 +13,12 @@ mod command;
 mod fact;
 mod proof;
 
+pub use command::{DrainRelay, EndLease, PromoteCandidate, SurveyCandidates};
+pub use fact::{
+    CandidateNotPromoted, CandidatePromoted, Consent, EmergencyWaiting, LeaseRevoked, LeaseSight, PrimaryBack,
+    PrimaryLost, RelayDrained, RelayNotDrained, SurveyAnswer, Surveyed, SurveyedSite, WriterStopped,
+};
+pub use proof::{IncompleteProof, StopProof};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,14 +26,8 @@ use crate::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWa
 use crate::ids::{Epoch, Revision, RunId, ServerUuid, SiteName};
 use crate::lease::{HolderIdentity, LeaseDuration, LeaseEpoch};
 use crate::record::{DnsPublication, Promotion, RecordedOutage};
+use crate::released_text;
 use crate::time::Timestamp;
-
-pub use command::{DrainRelay, EndLease, PromoteCandidate, SurveyCandidates};
-pub use fact::{
-    CandidateNotPromoted, CandidatePromoted, Consent, EmergencyWaiting, LeaseRevoked, LeaseSight, PrimaryBack,
-    PrimaryLost, RelayDrained, RelayNotDrained, SurveyAnswer, Surveyed, SurveyedSite, WriterStopped,
-};
-pub use proof::{IncompleteProof, StopProof};
 
 /// An emergency failover, as recorded in the group's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -182,6 +182,17 @@ pub struct CandidateStatus {
     /// restores this value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_delay_seconds: Option<u64>,
+    /// Whether this former primary was shut down without a fence, and may have confirmed commits that no other site has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfenced_shutdown: bool,
+}
+
+impl CandidateStatus {
+    /// Whether the failover must wait for the last transaction of this site's shutdown.
+    pub fn has_unfenced_shutdown(&self) -> bool {
+        self.unfenced_shutdown
+            || (self.detail.as_ref()).is_some_and(|detail| detail.starts_with(released_text::SHUT_DOWN))
+    }
 }
 
 /// The sites whose GTID sets together contain every write that the old primary acknowledged

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::problem_code::ProblemCode;
 use crate::time::Timestamp;
 
 /// A job that a failover or a repair can give to a site.
@@ -35,7 +36,8 @@ pub enum FullCopy {
 #[serde(rename_all = "camelCase")]
 pub struct SiteProblem {
     /// The kind of problem, in CamelCase. Later releases may add codes.
-    pub code: String,
+    #[schemars(with = "String")]
+    pub code: ProblemCode,
     /// The problem, the evidence and the fix.
     pub message: String,
     /// The jobs that the problem disqualifies the site from.
@@ -55,9 +57,9 @@ pub struct SiteProblem {
 
 impl SiteProblem {
     /// A problem that rules out these jobs.
-    pub fn new(code: &str, unfit_for: &[SiteJob], message: impl Into<String>) -> Self {
+    pub fn new(code: ProblemCode, unfit_for: &[SiteJob], message: impl Into<String>) -> Self {
         Self {
-            code: code.to_owned(),
+            code,
             message: message.into(),
             unfit_for: unfit_for.to_vec(),
             since: None,

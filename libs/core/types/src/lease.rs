@@ -19,6 +19,7 @@ use crate::binary_logs::BinaryLogReport;
 use crate::encryption::NeededKey;
 use crate::ids::{ObjectUid, ResourceVersion, ServerUuid, SiteName};
 use crate::rejoin::SavedTail;
+use crate::released_text;
 use crate::time::Timestamp;
 
 /// The Lease's annotation for its [`LeaseState`].
@@ -169,6 +170,26 @@ pub struct SidecarStatus {
     /// If the server has exited: how long ago the latest probe that found no process began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_absent_milliseconds: Option<u64>,
+    /// Whether the sidecar keeps its server read-only because the group is a standby.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
+}
+
+impl SidecarStatus {
+    /// Whether the sidecar knows that its group is a standby.
+    pub fn keeps_standby(&self) -> bool {
+        self.standby
+            || self
+                .problems
+                .iter()
+                .any(|problem| problem == released_text::SIDECAR_OF_STANDBY)
+    }
+
+    /// Removes the problem by which the sidecar of a standby keeps every controller from promoting its site.
+    pub fn ignore_standby(&mut self) {
+        self.problems
+            .retain(|problem| problem != released_text::SIDECAR_OF_STANDBY);
+    }
 }
 
 /// A shutdown of a writable semi-sync primary. It confirms the commits that wait for an acknowledgement.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::enums::{Check, Severity};
 use crate::ids::SiteName;
+use crate::released_text::CHECK_FAILED;
 use crate::text::escape_controls;
 use crate::time::Timestamp;
 
@@ -80,23 +81,24 @@ pub struct MissingRight {
     pub right: String,
     /// Whether a run can succeed without the permission, with a warning.
     pub optional: bool,
+    /// The error of the request, if the permission could not be checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 impl MissingRight {
-    /// Precedes the error in `right`. Controllers of every release reply in this form.
-    const CHECK_FAILED: &str = " (check failed: ";
-
     /// A permission that may or may not be granted, because the request to check it failed.
     pub fn unchecked(right: &str, optional: bool, error: &str) -> Self {
         Self {
-            right: format!("{right}{}{error})", Self::CHECK_FAILED),
+            right: format!("{right}{CHECK_FAILED}{error})"),
             optional,
+            error: Some(error.to_owned()),
         }
     }
 
     /// The error of the request, if the permission could not be checked.
     pub fn check_error(&self) -> Option<&str> {
-        self.right.split_once(Self::CHECK_FAILED)?.1.strip_suffix(')')
+        (self.error.as_deref()).or_else(|| self.right.split_once(CHECK_FAILED)?.1.strip_suffix(')'))
     }
 }
 

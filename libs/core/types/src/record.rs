@@ -344,6 +344,9 @@ pub struct Promotion {
     /// The run's warnings, kept here so that the status writer has them for the terminal record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// Why the role labels could not be updated. The publisher keeps trying.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label_error: Option<String>,
 }
 
 /// The update of the DNS record.

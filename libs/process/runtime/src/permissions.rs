@@ -110,7 +110,11 @@ async fn find_missing_permissions(client: &Client, binary: &str, question: &Ques
             .map_or(right.to_string(), |name| format!("{right} {name}"));
         match has_rbac_permission(client, &question.namespace, &right, name.as_deref()).await {
             Ok(true) => {}
-            Ok(false) => missing.push(MissingRight { right: shown, optional }),
+            Ok(false) => missing.push(MissingRight {
+                right: shown,
+                optional,
+                error: None,
+            }),
             Err(error) => missing.push(MissingRight::unchecked(&shown, optional, &error.to_string())),
         }
     }

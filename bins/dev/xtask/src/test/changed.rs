@@ -38,7 +38,7 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["emergency", "fleet"],
         &[
-            "libs/core/failover/src/durability",
+            "libs/core/group/src/durability",
             "libs/core/failover/src/emergency",
             "libs/control/controllers/src/lag_watcher",
             "libs/control/controllers/src/promoter",
@@ -48,7 +48,7 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["lease", "one_writer"],
         &[
-            "libs/core/failover/src/lease",
+            "libs/core/lease/src",
             "libs/control/controllers/src/fencer",
             "libs/control/controllers/src/sidecar",
             "libs/adapters/sidecar-api/src",
@@ -58,17 +58,16 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["topology", "fleet"],
         &[
-            "libs/core/failover/src/fitness",
-            "libs/core/failover/src/health",
-            "libs/core/failover/src/status",
+            "libs/core/group/src/fitness",
+            "libs/core/health/src",
             "libs/control/controllers/src/topology_manager/observe",
         ],
     ),
     (
         &["rejoin", "one_history"],
         &[
-            "libs/core/failover/src/lineage",
-            "libs/core/failover/src/repair",
+            "libs/core/group/src/lineage",
+            "libs/core/reconcile/src/repair",
             "libs/control/controllers/src/topology_manager/repair",
             "bins/sidecar",
         ],
@@ -76,12 +75,15 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["replicas", "in_sync_set", "fleet/acknowledgers"],
         &[
-            "libs/core/failover/src/binary_logs",
-            "libs/core/failover/src/replica",
+            "libs/core/reconcile/src/binary_logs",
+            "libs/core/reconcile/src/replica",
             "libs/control/controllers/src/replica",
         ],
     ),
-    (&["deployment"], &["libs/core/failover/src/ownership"]),
+    (
+        &["deployment"],
+        &["libs/core/group/src/ownership", "libs/core/group/src/claimant"],
+    ),
     (
         &["outcomes/published"],
         &["libs/control/controllers/src/publisher", "libs/adapters/dns/src"],
@@ -89,7 +91,7 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["cache"],
         &[
-            "libs/core/failover/src/cache_topology",
+            "libs/core/cache-topology/src",
             "libs/control/controllers/src/dragonfly_promoter",
             "libs/adapters/cache/src",
         ],
@@ -97,7 +99,8 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["backup"],
         &[
-            "libs/core/failover/src/restore",
+            "libs/core/group/src/restore",
+            "libs/core/reconcile/src/restore",
             "libs/control/controllers/src/restore",
             "libs/core/archive/src",
             "libs/adapters/bucket/src",
@@ -108,7 +111,8 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
     (
         &["standby"],
         &[
-            "libs/core/failover/src/standby",
+            "libs/core/group/src/standby",
+            "libs/core/reconcile/src/standby",
             "libs/control/controllers/src/topology_manager/repair/standby",
             "bins/kubectl-bloodraven/src/commands/check_source",
             "bins/kubectl-bloodraven/src/commands/cutover",

@@ -6,6 +6,7 @@ use std::fmt;
 use anyhow::{Context, anyhow};
 use bloodraven_types::encryption::KeyNumber;
 use bloodraven_types::pods::{is_cache_pod, is_mysql_pod};
+use bloodraven_types::released_text::SETTINGS_REJECTION;
 use bloodraven_types::requirements::{self, Version};
 use bloodraven_types::{Group, SiteName};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -16,9 +17,6 @@ use serde_json::Value;
 
 use crate::cluster::api::ApiServer;
 use crate::cluster::pods::items;
-
-/// The termination message that the chart's `settings.sh` leaves when it falls back to a server's previous settings.
-pub(super) const SETTINGS_REJECTION: &str = "mysqld did not start with the new settings";
 
 /// The chart's volume of the Secret with the encryption keys.
 const KEY_VOLUME: &str = "bloodraven-keys";

@@ -13,10 +13,11 @@ use bloodraven_health::status::availability::{is_caught_up, ranked_candidates, u
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus};
 use bloodraven_types::group::ClaimKind;
+use bloodraven_types::released_text::SETTINGS_REJECTION;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp, kubectl};
 
-use super::members::{Member, SETTINGS_REJECTION, Workload};
+use super::members::{Member, Workload};
 use crate::operations::promotion::request::no_candidate_message;
 
 /// How long the cache master stays away after a rollout is killed. The request is renewed when half of that is left.

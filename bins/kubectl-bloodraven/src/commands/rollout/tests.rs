@@ -13,11 +13,12 @@ use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{FailoverRecord, SiteStatus};
 use bloodraven_types::hold::StandingHold;
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
+use bloodraven_types::released_text::SETTINGS_REJECTION;
 use bloodraven_types::{Group, SiteName, SiteState};
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
-use super::members::{Member, SETTINGS_REJECTION, Workload, find};
+use super::members::{Member, Workload, find};
 use super::plan::{Step, VACATE_PERIOD, next_step};
 use crate::fixture::{Fixture, now};
 

@@ -23,9 +23,10 @@ impl Seeding<'_> {
     pub(super) async fn reclone(&self, site: &SiteName) -> anyhow::Result<()> {
         print_progress(self.start, &format!("recloning \"{site}\""));
         let (name, before) = (&self.options.group, self.group.status.reclone.as_deref());
-        let (mut requested, mut deadline) = (None, Instant::now() + RESPONSE_TIMEOUT);
+        let mut requested: Option<(Instant, String)> = None;
+        let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
         let rejections = [EventReason::RecloneRejected.as_str()];
-        let rejected = self
+        let mut rejected = self
             .server
             .newest_event(self.group, &rejections)
             .await
@@ -50,18 +51,24 @@ impl Seeding<'_> {
                 bail!("{}", failed.message);
             }
             let is_idle = active_reclone(&group).is_none() && group.annotation(RECLONE_SITE).is_none();
-            if is_idle && own.is_none() && requested.is_none_or(|at: Instant| at.elapsed() > RESPONSE_TIMEOUT / 12) {
-                let newest = self.server.newest_event(&group, &rejections).await.unwrap_or_default();
-                if let Some(event) = newest.filter(|event| {
-                    requested.is_some() && Some(event) != rejected.as_ref() && !event.message.contains("confirm")
-                }) {
-                    bail!("{}", event.message);
-                }
+            if is_idle
+                && own.is_none()
+                && requested
+                    .as_ref()
+                    .is_none_or(|(at, _)| at.elapsed() > RESPONSE_TIMEOUT / 12)
+            {
                 let request = reclone::build_request(
                     name,
                     site.as_str(),
                     status.divergent_gtid.as_deref().map(reclone::gtid_prefix),
                 )?;
+                let newest = self.server.newest_event(&group, &rejections).await.unwrap_or_default();
+                // A request confirms the site's errant transactions. If those have changed since, its rejection says nothing about the next.
+                let is_repeated = requested.as_ref().is_some_and(|(_, sent)| *sent == request.to_string());
+                if let Some(event) = newest.as_ref().filter(|_| is_repeated && newest != rejected) {
+                    bail!("{}", event.message);
+                }
+                rejected = newest;
                 let is_due = status.source_convergence_state.is_some()
                     && reclone::is_needed(&group, &request).unwrap_or_default();
                 if is_due
@@ -71,7 +78,7 @@ impl Seeding<'_> {
                         .await?
                         == WriteOutcome::Done
                 {
-                    requested = Some(Instant::now());
+                    requested = Some((Instant::now(), request.to_string()));
                 }
             }
             if active_reclone(&group).is_some() {

@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::standby;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteName, SiteRole};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteRole};
 use clap::Args;
 
 use self::report::Report;
@@ -165,7 +165,7 @@ fn reason_to_skip(group: &Group, site: &SiteSpec) -> Option<&'static str> {
         Some("it is a delayed replica")
     } else {
         let is_filtered =
-            site.role == SiteRole::ReadOnly && fitness::has_problem(&status.problems, code::REPLICATION_FILTER);
+            site.role == SiteRole::ReadOnly && fitness::has_problem(&status.problems, ProblemCode::ReplicationFilter);
         is_filtered.then_some("it has a replication filter")
     }
 }

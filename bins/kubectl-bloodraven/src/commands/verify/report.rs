@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use bloodraven_group::fitness::{self, annotations, code};
+use bloodraven_group::fitness::{self, annotations};
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA};
-use bloodraven_types::{Group, SiteName, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteName, plugin};
 
 use super::schema::Object;
 use crate::cluster::api::{ApiServer, WriteOutcome};
@@ -113,7 +113,7 @@ impl<'a> Report<'a> {
             if annotations::reported_difference(&group, site).is_none() {
                 let value = annotations::with_difference(&group, site, &object.to_string());
                 self.server.annotate(&group, DIFFERING_DATA, Some(&value)).await?;
-            } else if fitness::has_problem(&fitness::recorded_problems(&group, site), code::DATA_MAY_DIFFER) {
+            } else if fitness::has_problem(&fitness::recorded_problems(&group, site), ProblemCode::DataMayDiffer) {
                 return Ok(());
             }
             ensure!(
@@ -127,7 +127,7 @@ impl<'a> Report<'a> {
     /// Clears the suspicion of unlogged writes that the site had when the comparison began, unless that would clear another problem too.
     pub(super) async fn clear_unlogged_writes(&self, site: &SiteName) -> anyhow::Result<()> {
         let problems = fitness::recorded_problems(self.group, site);
-        let time = fitness::find_problem(&problems, code::UNLOGGED_WRITES).and_then(|problem| problem.since);
+        let time = fitness::find_problem(&problems, ProblemCode::UnloggedWrites).and_then(|problem| problem.since);
         let Some(time) = time.filter(|_| !self.is_dry_run && !problems.iter().any(fitness::is_persistent)) else {
             return Ok(());
         };
@@ -137,7 +137,7 @@ impl<'a> Report<'a> {
             if self.server.annotate(&group, ACCEPTED_DATA, Some(&value)).await? == WriteOutcome::Conflict {
                 return Ok(Attempt::Conflict);
             }
-            println!("Cleared the problem {} of {site}.", code::UNLOGGED_WRITES);
+            println!("Cleared the problem {} of {site}.", ProblemCode::UnloggedWrites);
             Ok(Attempt::Done(()))
         })
         .await

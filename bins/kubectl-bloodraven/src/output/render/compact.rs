@@ -21,7 +21,7 @@ pub(super) fn header_rows(group: &Group) -> impl Iterator<Item = (&'static str, 
     let mut sites_by_code = BTreeMap::<&str, Vec<&str>>::new();
     for site in &group.status.sites {
         for problem in &site.problems {
-            sites_by_code.entry(&problem.code).or_default().push(&site.name);
+            sites_by_code.entry(problem.code.as_str()).or_default().push(&site.name);
         }
     }
     let notes: Vec<String> = sites_by_code

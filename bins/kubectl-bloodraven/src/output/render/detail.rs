@@ -1,11 +1,11 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::view::work;
 use bloodraven_health::status::spread;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::{Group, Timestamp, plugin};
+use bloodraven_types::{Group, ProblemCode, Timestamp, plugin};
 
 use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
@@ -158,7 +158,7 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
         .find(|status| status.name == site.name.as_str());
     let status = found.unwrap_or(&unknown);
     let replicates = status.replicating || status.source_host.is_some();
-    let is_stalled = [code::APPLIER_STALLED, code::RECEIVER_STALLED]
+    let is_stalled = [ProblemCode::ApplierStalled, ProblemCode::ReceiverStalled]
         .iter()
         .any(|code| fitness::has_problem(&status.problems, code));
     let running = match (status.replicating, is_stalled) {

@@ -212,12 +212,14 @@ pub(crate) async fn check_lease_readiness<P: Ports, K: Sidecars>(
     }
     match status {
         Err(error) => Some(format!("target \"{target}\": {error}")),
-        Ok(status) => status
-            .problems
-            .iter()
+        Ok(mut status) => {
             // A cutover ends that.
-            .find(|problem| *problem != standby::SIDECAR_PROBLEM || !standby::is_standby(group))
-            .map(|problem| format!("the sidecar of target \"{target}\" is not ready: {problem}")),
+            if standby::is_standby(group) {
+                status.ignore_standby();
+            }
+            let problem = status.problems.first()?;
+            Some(format!("the sidecar of target \"{target}\" is not ready: {problem}"))
+        }
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bloodraven_group::probe_results::{ProbeError, ProbeResult, ProbeResults};
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
-use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::released_text::TIMED_OUT;
 use bloodraven_types::{Group, SiteName, SiteState};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -17,7 +18,6 @@ use crate::common::time::{timeout, timeout_allowing_for_load};
 /// How long a site may take to respond to a probe. Probes run during the write outage, so a hung site must not add its
 /// statement and connect timeouts to it (report B34). A caller that needs the response probes again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const TIMED_OUT: &str = "did not respond within";
 /// `ER_CON_COUNT_ERROR` and `ER_TOO_MANY_USER_CONNECTIONS`.
 const TOO_MANY_CONNECTIONS_ERRORS: [u16; 2] = [1040, 1203];
 
@@ -89,11 +89,6 @@ pub async fn probe_for_detector<P: Ports>(
     Prober::default().probe(ctx, group, site, deadline).await
 }
 
-/// Whether the site's last recorded probe got no response at all, not even a refusal.
-pub(crate) fn has_timed_out(site: &SiteStatus) -> bool {
-    site.message.as_ref().is_some_and(|message| message.contains(TIMED_OUT))
-}
-
 /// Probes one server repeatedly.
 ///
 /// A login takes about six round trips, and may outlast the deadline of a probe that takes one. The next probe then
@@ -127,7 +122,7 @@ impl Prober {
             Some(Err(error)) => ProbeOutcome::Unresponsive(error.to_string()),
             None => {
                 self.handle_timeout(&ctx.sessions, &address);
-                ProbeOutcome::Unresponsive(format!("{} {TIMED_OUT} {deadline:?}", site.name))
+                ProbeOutcome::TimedOut(format!("{} {TIMED_OUT} {deadline:?}", site.name))
             }
         }
     }

@@ -238,7 +238,7 @@ impl MakeWritable<'_> {
             let site = group.site(lost?)?;
             match probe::probe_for_detector(ctx, group, site, lost_primary_timeout(group)).await {
                 ProbeOutcome::Responded(answer) => Some((site.name.clone(), Ok(*answer))),
-                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
+                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) | ProbeOutcome::TimedOut(_) => None,
             }
         };
         let (mut answers, lost) = futures::join!(probe::probe_sites(ctx, group, &except), probe_lost);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::restore::{self, deferred};
 use bloodraven_group::view::recorded;
 use bloodraven_group::{durability, primary, site_data, standby};
@@ -12,7 +12,7 @@ use bloodraven_reconcile::restore::record;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Group, SiteState, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteState, plugin};
 
 use super::attempt::Attempt;
 use super::backup::Backup;
@@ -236,7 +236,8 @@ impl<A: Attempt, B: Backup<A>> Installation<'_, A, B> {
         self.attempt.begin_step("Closing", "disconnecting the applications");
         self.wait_for_sites("out of service", |site| {
             // A site that an earlier attempt has restored and attached may serve reads.
-            self.has_marker(site) || !site.serves_reads && fitness::has_problem(&site.problems, code::NOT_RESTORED)
+            self.has_marker(site)
+                || !site.serves_reads && fitness::has_problem(&site.problems, ProblemCode::NotRestored)
         })
         .await?;
         loop {

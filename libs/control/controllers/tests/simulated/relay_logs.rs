@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use bloodraven_controllers::replica::converge;
-use bloodraven_group::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address};
 use bloodraven_sim::server::Replica;
 use bloodraven_sim::{Kind, World, WorldBuilder};
-use bloodraven_types::SiteName;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::{ProblemCode, SiteName};
 
 /// A `SemiSync` group in which the `slow` sites have received a commit and not applied it.
 fn world_with_backlog(slow: &[&str]) -> World {
@@ -85,7 +84,11 @@ fn only_a_fit_replica_makes_a_relay_log_redundant() {
     let world = world_with_backlog(&[PEER]);
     world.state().edit(|group| {
         let target = group.status.sites.iter_mut().find(|site| site.name == TARGET).unwrap();
-        target.problems = vec![SiteProblem::new(code::REPLICATION_FILTER, &[SiteJob::Donor], "filter")];
+        target.problems = vec![SiteProblem::new(
+            ProblemCode::ReplicationFilter,
+            &[SiteJob::Donor],
+            "filter",
+        )];
     });
     assert!(!is_discarded_after(&world, fail_applier_on_old_source));
 }

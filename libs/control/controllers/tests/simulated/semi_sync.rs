@@ -3,7 +3,6 @@
 use std::assert_matches;
 
 use bloodraven_controllers::replica::{PassError, converge, reconcile_semi_sync};
-use bloodraven_group::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::{Fault, FaultPoint, Kind, World, WorldBuilder};
@@ -11,7 +10,7 @@ use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{Epoch, Phase, SiteName};
+use bloodraven_types::{Epoch, Phase, ProblemCode, SiteName};
 
 fn run_pass(world: &World, site: &str) -> Result<Option<String>, PassError> {
     let (group, ctx) = (world.group(), world.step_context());
@@ -258,7 +257,7 @@ fn blocked_world(holder: &str) -> World {
             ..ClaimStatus::default()
         });
         let source = group.status.sites.iter_mut().find(|site| site.name == SOURCE).unwrap();
-        source.problems = vec![SiteProblem::new(code::COMMITS_BLOCKED, &[], "no acknowledger")];
+        source.problems = vec![SiteProblem::new(ProblemCode::CommitsBlocked, &[], "no acknowledger")];
     });
     world
 }

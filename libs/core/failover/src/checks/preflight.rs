@@ -384,7 +384,7 @@ pub fn permission_findings(answers: &Rights) -> Vec<Finding> {
                 Finding::blocks(Check::ProgramSilent, detail)
             });
         }
-        for MissingRight { right, optional } in missing.iter().filter(|right| right.check_error().is_none()) {
+        for MissingRight { right, optional, .. } in missing.iter().filter(|right| right.check_error().is_none()) {
             let detail = format!("{program} lacks permission to {right}");
             found.push(if *optional {
                 Finding::warns(Check::ApiRightMissing, detail)

@@ -2,7 +2,7 @@
 //! findings.
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::{annotations, blocking_problem, code, is_under_maintenance, merge_problems};
+use bloodraven_group::fitness::{annotations, blocking_problem, is_under_maintenance, merge_problems};
 use bloodraven_group::primary::is_primary_terminating;
 use bloodraven_group::probe_results::{ProbeResults, observation_of};
 use bloodraven_gtid::GtidSet;
@@ -16,7 +16,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteName, plugin};
 
 /// The findings for a failover from `source` to `target`, given the settings that were read just now.
 pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> Vec<Finding> {
@@ -80,16 +80,22 @@ pub fn is_source_login_equivalent(group: &Group, source: &SiteName, target: &Sit
 }
 
 /// The existing check that is closest to a problem. `Check` cannot grow while the previous release has to read it.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most codes have no closer check, and unknown ones cannot"
+)]
 fn check_for_problem(problem: &SiteProblem) -> Check {
-    match problem.code.as_str() {
-        code::BINLOG_FILTER | code::BINLOG_UNUSABLE | code::UNLOGGED_WRITES => Check::BinaryLogUnusable,
-        code::UNUSABLE_CREDENTIALS => Check::ReplicationLoginFails,
-        code::DATA_MAY_DIFFER
-        | code::TABLES_MISSING
-        | code::DISCARDED_TRANSACTIONS
-        | code::NOT_RESTORED
-        | code::HISTORY_SHRANK
-        | code::SOURCE_HISTORY_SHRANK => Check::FollowersNeedReclone,
+    match problem.code {
+        ProblemCode::BinlogFilter | ProblemCode::BinlogUnusable | ProblemCode::UnloggedWrites => {
+            Check::BinaryLogUnusable
+        }
+        ProblemCode::UnusableCredentials => Check::ReplicationLoginFails,
+        ProblemCode::DataMayDiffer
+        | ProblemCode::TablesMissing
+        | ProblemCode::DiscardedTransactions
+        | ProblemCode::NotRestored
+        | ProblemCode::HistoryShrank
+        | ProblemCode::SourceHistoryShrank => Check::FollowersNeedReclone,
         _ => Check::Claim,
     }
 }
@@ -102,7 +108,7 @@ fn finding(
     is_required: bool,
 ) -> Option<Finding> {
     // A pause does not keep the primary from handing its role over.
-    if problem.code == code::PAUSED && jobs.contains(&SiteJob::Source) {
+    if problem.code == ProblemCode::Paused && jobs.contains(&SiteJob::Source) {
         return None;
     }
     let detail = problem.message.clone();
@@ -115,7 +121,7 @@ fn finding(
         Finding::warns(Check::Claim, detail)
     };
     Some(Finding {
-        code: Some(problem.code.clone()),
+        code: Some(problem.code.to_string()),
         ..finding.at(&site.name)
     })
 }
@@ -129,7 +135,7 @@ fn check_lost_channel_options(source: &SiteName, target: &SiteName, settings: &S
             options_statement(options)
         );
         Finding {
-            code: Some(code::CHANNEL_OPTIONS_MISSING.to_owned()),
+            code: Some(ProblemCode::ChannelOptionsMissing.to_string()),
             ..Finding::warns(Check::Claim, detail).at(source)
         }
     })
@@ -161,7 +167,7 @@ fn older_replicas(group: &Group, source: &SiteName, target: &SiteName, settings:
             Finding::blocks(Check::Claim, format!("{problem}, so upgrade it first; {pause}"))
         };
         Some(Finding {
-            code: Some(code::OLDER_RELEASE_SERIES.to_owned()),
+            code: Some(ProblemCode::OlderReleaseSeries.to_string()),
             ..finding.at(site)
         })
     };

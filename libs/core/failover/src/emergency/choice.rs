@@ -431,5 +431,6 @@ fn candidate_status(
         unapplied_gtid: assessment.remembered.to_text(),
         source_delay_seconds: recorded::delay_before_failover(group, &assessment.site.site)
             .or(assessment.site.source_delay_seconds),
+        unfenced_shutdown: false,
     }
 }

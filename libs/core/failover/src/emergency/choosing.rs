@@ -318,6 +318,7 @@ fn record_intent(group: &Group, mut run: EmergencyFailover, now: Timestamp) -> E
             .as_ref()
             .and_then(|status| status.generation.clone()),
         warnings: Vec::new(),
+        label_error: None,
     });
     let target = run.target_site.as_ref().map_or("", |site| site.as_str());
     run.message = format!("promoting \"{target}\"");

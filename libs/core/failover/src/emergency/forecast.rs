@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::view::recorded;
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::detection::ProbeOutcome;
@@ -23,7 +23,7 @@ use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::observation::Channel;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ConfigDuration, Group, RunId, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, ProblemCode, RunId, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::assessment::Survey;
 use super::choice::{Choice, Selection, select};
@@ -148,7 +148,7 @@ fn choose(group: &Group, surveyed: &Surveyed) -> Selection {
 fn survey(group: &Group, evidence: &Evidence<'_>, primary: ServerUuid, committed: &GtidSet) -> Surveyed {
     let channel = |site: &SiteName| match evidence.probes.get(site)? {
         ProbeOutcome::Responded(observation) => observation.channels.first(),
-        ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
+        ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) | ProbeOutcome::TimedOut(_) => None,
     };
     let receiving = |site: &SiteName| {
         let keeps_up = evidence.fitness.receive_lag(site).is_some_and(|lag| lag <= MAX_LAG);
@@ -211,7 +211,7 @@ fn is_applying(group: &Group, site: &SiteName, channel: &Channel) -> bool {
         && channel
             .seconds_behind_source
             .is_some_and(|lag| lag <= MAX_LAG.as_secs())
-        && status.is_some_and(|status| !fitness::has_problem(&status.problems, code::APPLIER_STALLED))
+        && status.is_some_and(|status| !fitness::has_problem(&status.problems, ProblemCode::ApplierStalled))
 }
 
 fn describe(

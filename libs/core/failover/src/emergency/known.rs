@@ -10,15 +10,13 @@ use bloodraven_group::fitness;
 use bloodraven_group::run::follow_up;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, Surveyed};
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::released_text::SHUT_DOWN;
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName};
 
 use super::assessment::{Assessment, Survey, describe_transactions, union};
 
-const SHUT_DOWN: &str = "the primary was shut down without a fence, which confirms waiting commits, and no acknowledger is known to have its last one";
-
 fn records_shutdown(candidates: &[CandidateStatus]) -> bool {
-    let mut details = candidates.iter().filter_map(|candidate| candidate.detail.as_deref());
-    details.any(|detail| detail.starts_with(SHUT_DOWN))
+    candidates.iter().any(CandidateStatus::has_unfenced_shutdown)
 }
 
 /// Whether an emergency failover has recorded that it must wait for the last transaction of this site's shutdown.
@@ -33,6 +31,7 @@ pub(super) fn with_shutdown(survey: &Survey<'_>, mut candidate: CandidateStatus)
     if run.and_then(|run| run.source_site.as_ref()) == Some(&candidate.name) && may_lack_shutdown_commits(survey) {
         let rest = candidate.detail.map(|detail| format!("; {detail}")).unwrap_or_default();
         candidate.detail = Some(format!("{SHUT_DOWN}{rest}"));
+        candidate.unfenced_shutdown = true;
     }
     candidate
 }
@@ -45,8 +44,7 @@ pub(super) fn has_new_evidence(now: &[CandidateStatus], recorded: &[CandidateSta
 /// Whether a shutdown may have confirmed a commit that no acker has. An acker with the last transaction has the earlier ones too.
 fn may_lack_shutdown_commits(survey: &Survey<'_>) -> bool {
     let mut sites = survey.sites.iter();
-    let Some(shutdown) =
-        sites.find_map(|site| fitness::find_problem(&site.problems, durability::CONFIRMED_BY_SHUTDOWN))
+    let Some(shutdown) = sites.find_map(|site| fitness::find_problem(&site.problems, ProblemCode::ConfirmedByShutdown))
     else {
         let run = survey.group.status.emergency.as_deref().filter(|_| !survey.is_forecast);
         return run.is_some_and(|run| records_shutdown(&run.candidates));
@@ -164,7 +162,7 @@ pub(super) fn was_unprotected(group: &Group, run: &EmergencyFailover) -> bool {
 /// since before its data was discarded.
 fn with_unlisted_ackers(survey: &Survey<'_>, quorum: Quorum) -> Quorum {
     let unlisted = survey.sites.iter().filter(|site| {
-        fitness::has_problem(&site.problems, durability::UNLISTED_ACKER) && site.received_or_executed.is_some()
+        fitness::has_problem(&site.problems, ProblemCode::UnlistedAcknowledger) && site.received_or_executed.is_some()
     });
     unlisted.fold(quorum, |quorum, site| quorum.including(&site.site.site))
 }
@@ -185,7 +183,7 @@ fn intact_primary<'a>(survey: &'a Survey<'a>) -> Option<&'a Assessment<'a>> {
 pub(super) fn covers_intact_primary(group: &Group, surveyed: &Surveyed, goal: &GtidSet) -> bool {
     let survey = Survey::new(group, surveyed, true);
     intact_primary(&survey).is_some_and(|primary| {
-        goal.contains(&primary.executed) && !fitness::has_problem(&primary.problems, fitness::code::NOT_CRASH_SAFE)
+        goal.contains(&primary.executed) && !fitness::has_problem(&primary.problems, ProblemCode::NotCrashSafe)
     })
 }
 
@@ -239,7 +237,7 @@ pub(super) fn check_acker_coverage(survey: &Survey<'_>, goal: &GtidSet) -> Optio
     let ackers = quorum.ackers.iter().filter_map(|site| survey.site(site));
     let is_confirmed = ackers.filter(|site| site.standing.is_some()).count() >= quorum.needed;
     let has_everything = intact_primary(survey).is_some_and(|primary| {
-        let is_crash_safe = !fitness::has_problem(&primary.problems, fitness::code::NOT_CRASH_SAFE);
+        let is_crash_safe = !fitness::has_problem(&primary.problems, ProblemCode::NotCrashSafe);
         goal.contains(&primary.executed) && (is_crash_safe || is_confirmed)
     });
     if !has_everything && may_lack_shutdown_commits(survey) {

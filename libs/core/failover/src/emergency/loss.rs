@@ -1,12 +1,12 @@
 //! Reports the data that an emergency failover lost.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::lineage::{History, shows_different_data};
 use bloodraven_group::view::recorded::count_transactions;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidatePromoted, EmergencyFailover};
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteState, Timestamp};
 
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::known;
@@ -39,7 +39,7 @@ pub(super) fn awaited_primary(group: &Group) -> Option<&SiteName> {
 /// Describes a primary that is suspected of unlogged writes. A suspicion does not delay the failover from a primary that has failed,
 /// but rules out the claim that nothing is lost.
 pub(super) fn describe_unlogged_session(group: &Group, primary: &SiteName) -> Option<String> {
-    fitness::has_problem(&fitness::recorded_problems(group, primary), code::UNLOGGED_WRITES).then(|| {
+    fitness::has_problem(&fitness::recorded_problems(group, primary), ProblemCode::UnloggedWrites).then(|| {
         format!("a session on \"{primary}\" set sql_log_bin, so that site may have the only copy of some rows")
     })
 }

@@ -2,12 +2,12 @@
 //! why that would not be safe.
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::lineage::{Defect, Standing};
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::SiteName;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::text::counted;
+use bloodraven_types::{ProblemCode, SiteName};
 
 use super::assessment::{Assessment, Survey, describe_transactions};
 use super::known;
@@ -235,7 +235,7 @@ impl<'a> Plan<'a> {
         let limit = group.spec.replication.max_data_loss_seconds?;
         let lost = known::known_source_transactions(group, group.status.emergency.as_deref()?).subtract(&self.goal);
         let freshest = self.donor.unwrap_or(self.target);
-        let is_stale = limit == 0 || fitness::has_problem(&freshest.problems, code::STALE);
+        let is_stale = limit == 0 || fitness::has_problem(&freshest.problems, ProblemCode::Stale);
         (is_stale && !lost.is_empty()).then(|| {
             format!(
                 "the best candidate lacks {} from the lost primary, more than {limit} s of writes \

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_group::lineage::{self, History};
 use bloodraven_group::run::step::{Effect, Verdict, Write};
 use bloodraven_group::{durability, history, tail};
-use bloodraven_health::status::{roles, run_history};
+use bloodraven_health::status::run_history;
 use bloodraven_types::command::{Command, PublishAuthority};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, PrimaryLost, PromoteCandidate,
@@ -15,7 +15,7 @@ use bloodraven_types::fact::Published;
 use bloodraven_types::group::{FailoverRecord, GroupStatus, MemberServer};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::DnsPublication;
-use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning, released_text};
 
 use super::choosing::survey_again;
 use super::loss::{describe_hidden_loss, loss_window_seconds, record_loss};
@@ -296,6 +296,6 @@ pub(super) fn handle_published(
     if let Some(promotion) = next.promotion.as_mut().filter(|_| failed) {
         promotion.warnings.push(Warning::DNSUpdateFailed);
     }
-    let message = next.message.clone() + &roles::label_error_suffix(published.label_error.as_deref());
+    let message = next.message.clone() + &released_text::label_error_suffix(published.label_error.as_deref());
     Verdict::Write(end_run(group, next, EmergencyOutcome::Promoted, &message, now))
 }

@@ -23,9 +23,9 @@ pub fn surveyed_site(site: &SiteSpec, probe: &ProbeOutcome, consent: Consent) ->
             };
             (answer, channels)
         }
-        ProbeOutcome::TooManyConnections(detail) | ProbeOutcome::Unresponsive(detail) => {
-            (SurveyAnswer::Silent { detail: detail.clone() }, [].as_slice())
-        }
+        ProbeOutcome::TooManyConnections(detail)
+        | ProbeOutcome::Unresponsive(detail)
+        | ProbeOutcome::TimedOut(detail) => (SurveyAnswer::Silent { detail: detail.clone() }, [].as_slice()),
     };
     let delay = channels.iter().map(|channel| channel.delay_seconds).max();
     let only_channel = channels.first().filter(|_| channels.len() == 1);

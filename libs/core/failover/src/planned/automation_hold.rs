@@ -12,7 +12,9 @@ use std::time::Duration;
 use bloodraven_group::ownership::claim::{ActiveHold, active_hold};
 use bloodraven_group::run::step::{Effect, Input, Step, Write};
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, HELD_CONDITION};
-use bloodraven_types::{EndedRun, EventReason, Group, GroupStatus, RunId, TerminalMarker, Timestamp, annotation};
+use bloodraven_types::{
+    EndedRun, EventReason, Group, GroupStatus, RunId, TerminalMarker, Timestamp, annotation, released_text,
+};
 
 use crate::planned::marked;
 
@@ -61,9 +63,11 @@ pub(crate) fn process_acknowledgement(group: &Group, now: Timestamp) -> Option<S
 /// Whether this run's hold was cleared by an acknowledgement, as opposed to any other way.
 pub fn was_acknowledged(group: &Group, run_id: &str) -> bool {
     group.condition(HELD_CONDITION).is_some_and(|condition| {
-        condition.status == "False"
-            && condition.reason == ACKNOWLEDGED_REASON
-            && condition.message == acknowledged_message(run_id)
+        let is_this_run = match group.status.acknowledged_hold {
+            Some(acknowledged) => acknowledged.to_string() == run_id,
+            None => condition.message == released_text::hold_acknowledged(run_id),
+        };
+        condition.status == "False" && condition.reason == ACKNOWLEDGED_REASON && is_this_run
     })
 }
 
@@ -143,21 +147,16 @@ fn release_claim(status: &mut GroupStatus, run_id: RunId) {
 }
 
 fn set_acknowledged_condition(group: &Group, status: &mut GroupStatus, run_id: RunId, now: Timestamp) {
+    status.acknowledged_hold = Some(run_id);
     status.conditions.retain(|condition| condition.kind != HELD_CONDITION);
     status.conditions.push(Condition {
         kind: HELD_CONDITION.to_owned(),
         status: "False".to_owned(),
         reason: ACKNOWLEDGED_REASON.to_owned(),
-        message: acknowledged_message(&run_id.to_string()),
+        message: released_text::hold_acknowledged(&run_id.to_string()),
         observed_generation: Some(group.generation),
         last_transition_time: now,
     });
-}
-
-/// The condition's message is the only record of which run was acknowledged. It is stored in the status and compared,
-/// so it must not change.
-fn acknowledged_message(run_id: &str) -> String {
-    format!("the automation hold of planned failover run {run_id} was acknowledged")
 }
 
 /// Removes the annotations of an acknowledged hold: the acknowledgement, the marker, and the full result.

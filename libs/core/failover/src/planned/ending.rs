@@ -10,9 +10,9 @@ use bloodraven_types::group::{
 };
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
-use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
-
-use super::promoting;
+use bloodraven_types::{
+    EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning, released_text,
+};
 
 /// Recovery instructions for a fence that the run must not clear.
 pub(super) const MANUAL_RECOVERY_ADVICE: &str = "check which site is writable; if none is, unfence the site with the most complete \
@@ -207,10 +207,12 @@ pub(super) fn summary(message: &str, outcome: Outcome, reason: Option<Reason>) -
 
 /// Ends the run as `Succeeded` and updates `status.lastFailover`, which never moves to an older time (PF-PUB-03).
 pub(super) fn end_succeeded(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
-    let labels = run
-        .message
-        .strip_prefix(&promoting::publishing_message_prefix(run))
-        .unwrap_or_default();
+    let error = run
+        .promotion
+        .as_ref()
+        .and_then(|promotion| promotion.label_error.as_deref());
+    let error = error.or_else(|| released_text::label_error(&run.message, run.target_site.as_str()));
+    let labels = released_text::label_error_suffix(error);
     let end = RunEnd {
         outcome: Outcome::Succeeded,
         reason: None,

@@ -326,5 +326,6 @@ fn promotion_intent(group: &Group, run: &PlannedFailover, target_server_uuid: Se
             .as_ref()
             .map(|fence| fence.warnings.clone())
             .unwrap_or_default(),
+        label_error: None,
     }
 }

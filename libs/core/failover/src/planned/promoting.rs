@@ -8,12 +8,11 @@ use std::time::Duration;
 use bloodraven_group::run::stage::{PromotionStage, promotion_stage};
 use bloodraven_group::run::step::{Effect, Input, PromotionFact, Step, Verdict, Write};
 use bloodraven_group::{deadlines, history};
-use bloodraven_health::status::roles;
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::command::{Command, PromoteTarget, PublishAuthority};
 use bloodraven_types::fact::{Promoted, PromotionFailed, PromotionReach, Published};
 use bloodraven_types::record::{DnsPublication, PlannedFailover, Promotion};
-use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, Warning, released_text};
 
 use super::ending::{self, RunEnd, end_inconsistent, roll_back};
 
@@ -155,6 +154,7 @@ pub(super) fn handle_published(group: &Group, run: &PlannedFailover, published: 
             let mut promotion = promotion.clone();
             promotion.state = StepState::Confirmed;
             promotion.confirmation_time = Some(at);
+            promotion.label_error.clone_from(&published.label_error);
             let mut failure = None;
             if published.dns == Some(StepState::Failed) {
                 promotion.warnings.push(Warning::DNSUpdateFailed);
@@ -167,8 +167,7 @@ pub(super) fn handle_published(group: &Group, run: &PlannedFailover, published: 
                 last_error: published.dns_error,
             });
             next.phase = Phase::Publishing;
-            let labels = roles::label_error_suffix(published.label_error.as_deref());
-            next.message = format!("{}{labels}", publishing_message_prefix(run));
+            next.message = released_text::publishing(run.target_site.as_str(), published.label_error.as_deref());
             let mut step = Step::status(group, next).then(Input::Tick);
             if let Some(error) = failure {
                 let message = format!(
@@ -180,12 +179,6 @@ pub(super) fn handle_published(group: &Group, run: &PlannedFailover, published: 
             Verdict::Write(step)
         }
     }
-}
-
-/// Returns the prefix of the `Publishing` message. Any label error follows it, and is copied to the final message.
-/// The prefix is read back from the status, which the previous release may have written, so it must not change.
-pub(super) fn publishing_message_prefix(run: &PlannedFailover) -> String {
-    format!("publishing \"{}\"", run.target_site)
 }
 
 fn handle_failure(group: &Group, run: &PlannedFailover, failed: &PromotionFailed, now: Timestamp) -> Verdict {

@@ -22,7 +22,7 @@ use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::record::DragonflySettings;
-use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, ProblemCode, SiteName, SiteRole, Timestamp};
 
 /// The longest delay of a shutdown. It leaves mysqld half of the chart's termination grace period.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ pub const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
 pub fn stopped_with_only_copy(group: &Group) -> Option<&SiteName> {
     let marked = group.annotation(TERMINATING_PRIMARY)?;
     let site = &group.spec.sites.iter().find(|site| site.name.as_str() == marked)?.name;
-    fitness::has_problem(&fitness::recorded_problems(group, site), fitness::code::UNLOGGED_WRITES).then_some(site)
+    fitness::has_problem(&fitness::recorded_problems(group, site), ProblemCode::UnloggedWrites).then_some(site)
 }
 
 /// Whether commits may wait for a terminating replica, although the group can do without it. The topology manager is then about

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{ConfigDuration, Group, SiteState};
+use bloodraven_types::{ConfigDuration, Group, ProblemCode, SiteState};
 
-use crate::fitness::{self, code};
+use crate::fitness::{self};
 use crate::primary::{self, is_primary_terminating};
 use crate::standby::{self, SEED_CLAIM_HOLDER};
 
@@ -45,7 +45,7 @@ pub(crate) fn is_claim_needed(group: &Group) -> bool {
     let cannot_commit = primary::last_known(group)
         .and_then(|site| fitness::status_of(group, site))
         .is_some_and(|site| {
-            site.state == SiteState::ReadOnly || fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
+            site.state == SiteState::ReadOnly || fitness::has_problem(&site.problems, ProblemCode::CommitsBlocked)
         });
     let is_lost = emergency.is_some_and(|run| run.phase == EmergencyPhase::Detected);
     is_lost && primary::last_known(group).is_some() || cannot_commit || is_primary_terminating(group)

@@ -6,17 +6,17 @@
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{GroupStatus, MemberServer, SemiSyncInForce};
 use bloodraven_types::record::Promotion;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName};
 
 use super::{available_members, floor, has_outdated_sidecar, next_generation, recorded_count};
-use crate::fitness::{self, code};
+use crate::fitness::{self};
 use crate::ownership::claim;
 
 /// The count for a target with these problems, which this many members can follow. `None` under asynchronous replication.
 pub fn promotion_count(group: &Group, target: &SiteName, problems: &[SiteProblem], followers: usize) -> Option<u32> {
     let lacks_source_plugin = problems
         .iter()
-        .any(|problem| problem.code == code::SEMI_SYNC_PLUGIN_MISSING && !problem.prevents(SiteJob::Acknowledger));
+        .any(|problem| problem.code == ProblemCode::SemiSyncPluginMissing && !problem.prevents(SiteJob::Acknowledger));
     let can_wait = !lacks_source_plugin && !has_outdated_sidecar(group, target);
     let followers = u32::try_from(followers).ok().filter(|_| can_wait).unwrap_or(0);
     Some(followers.min(group.spec.wait_count()?).max(floor(group)))

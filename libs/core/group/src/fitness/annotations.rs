@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA, PAUSED_SITES};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::text::escape_controls;
-use bloodraven_types::{Group, SiteName, Timestamp, plugin};
-
-use super::code;
+use bloodraven_types::{Group, ProblemCode, SiteName, Timestamp, plugin};
 
 /// The names in the pause annotation. Commas and white space both separate them.
 pub fn paused_sites(group: &Group) -> BTreeSet<&str> {
@@ -29,7 +27,7 @@ pub fn pause_advice(group: &Group, site: &SiteName) -> String {
 pub fn pause_problem(group: &Group, site: &SiteName) -> Option<SiteProblem> {
     is_paused(group, site).then(|| {
         SiteProblem::new(
-            code::PAUSED,
+            ProblemCode::Paused,
             &[SiteJob::Target, SiteJob::Replica, SiteJob::Acknowledger, SiteJob::Donor],
             if group.spec.retired_sites.contains(site) {
                 "the site is retired; remove it from spec.sites".to_owned()

@@ -1,9 +1,9 @@
 //! Data that may differ from the primary's: when an administrator has accepted it, and how to replace it.
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp, plugin};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName, Timestamp, plugin};
 
-use super::{annotations, code};
+use super::annotations;
 use crate::primary;
 
 /// When an administrator last accepted the site's data.
@@ -29,6 +29,6 @@ pub fn incomplete_clone_problem(group: &Group, site: &SiteName, server: Option<S
         acceptance_time(group, site).is_some_and(|accepted| accepted >= now) || primary::may_be(group, site);
     (is_affected && !is_accepted).then(|| {
         let message = format!("{}; then {}", reclone.message, suggested_fix(group, site));
-        SiteProblem::new(code::DATA_MAY_DIFFER, &[SiteJob::Donor], message).first_seen(now)
+        SiteProblem::new(ProblemCode::DataMayDiffer, &[SiteJob::Donor], message).first_seen(now)
     })
 }

@@ -15,7 +15,7 @@ pub mod tombstones;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
+use bloodraven_types::{Group, HolderIdentity, ProblemCode, ServerUuid, SiteName};
 pub use record::{record_promotion, with_observed_primary};
 
 use crate::view::recorded;
@@ -288,8 +288,7 @@ pub fn shows_different_data(problem: &SiteProblem) -> bool {
 /// Whether the problem only says that a replica's data may differ from the primary's. It does not count against the
 /// last primary, whose data is the group's.
 pub fn is_relative_to_primary(problem: &SiteProblem) -> bool {
-    [fitness::code::DATA_MAY_DIFFER, fitness::code::TABLES_MISSING].contains(&problem.code.as_str())
-        || fitness::skips_changes(problem)
+    [ProblemCode::DataMayDiffer, ProblemCode::TablesMissing].contains(&problem.code) || fitness::skips_changes(problem)
 }
 
 fn status_of_server(group: &Group, server: ServerUuid) -> Option<&SiteStatus> {

@@ -2,7 +2,7 @@
 
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::restore::{DeferredSite, SavedChannel};
-use bloodraven_types::{Group, GroupStatus, ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{Group, GroupStatus, ProblemCode, ServerUuid, SiteName, SiteRole};
 
 use crate::{durability, fitness};
 
@@ -45,7 +45,7 @@ pub fn awaits_reclone(group: &Group, site: &SiteName) -> bool {
     server(group, site)
         .zip(fitness::status_of(group, site))
         .is_some_and(|(server, status)| {
-            status.server_uuid == Some(server) && fitness::has_problem(&status.problems, fitness::code::NOT_RESTORED)
+            status.server_uuid == Some(server) && fitness::has_problem(&status.problems, ProblemCode::NotRestored)
         })
 }
 

@@ -17,8 +17,6 @@ use bloodraven_types::annotation::STANDBY;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::source::{SourceSpec, SourceState, SourceStatus};
 
-/// What a sidecar of a standby reports as its problem, so that no controller of any release promotes its site.
-pub const SIDECAR_PROBLEM: &str = "the group is a standby, which only a cutover makes writable";
 /// The holder of the claim while `kubectl bloodraven seed` replaces the head's data.
 pub const SEED_CLAIM_HOLDER: &str = "seed";
 

@@ -18,7 +18,7 @@ const MIN_REPLICA_SILENCE: Duration = Duration::from_millis(500);
 
 /// What is known about a site's host.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct HostState {
+pub(crate) struct HostState {
     /// When the server last responded, on the prober's clock.
     responded_at: Option<Duration>,
     /// When the host was checked since, and whether it was silent.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_group::fitness::suspect_data::{self, incomplete_clone_problem};
-use bloodraven_group::fitness::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
+use bloodraven_group::fitness::{annotations, can_be_accepted, has_problem, is_persistent, skips_changes};
 use bloodraven_group::lineage::tombstones;
 use bloodraven_group::names::format_name_list;
 use bloodraven_group::primary;
@@ -13,7 +13,7 @@ use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp, plugin};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName, Timestamp, plugin};
 
 /// The remembered problems of one site.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ pub(super) struct Subject<'a> {
 impl ProblemHistory {
     pub(super) fn from_status(recorded: &[SiteProblem]) -> Self {
         let kept = recorded.iter().filter(|problem| {
-            can_be_accepted(problem) || skips_changes(problem) || problem.code == code::WRITTEN_AFTER_FENCE
+            can_be_accepted(problem) || skips_changes(problem) || problem.code == ProblemCode::WrittenAfterFence
         });
         Self {
             problems: kept.cloned().collect(),
@@ -72,7 +72,8 @@ impl ProblemHistory {
                 problem.unfit_for.clone_from(&before.unfit_for);
             }
             // A primary applies nothing, so its replication filters have no effect until it is a replica.
-            let has_effect = !(is_writable && subject.is_recorded_primary()) || problem.code == code::BINLOG_FILTER;
+            let has_effect =
+                !(is_writable && subject.is_recorded_primary()) || problem.code == ProblemCode::BinlogFilter;
             let count_before = before
                 .and_then(|before| before.transaction_count)
                 .unwrap_or(self.inspected_count);
@@ -89,13 +90,13 @@ impl ProblemHistory {
         let problem = if is_writable {
             let message =
                 format!("{cause}, and it now reuses their GTIDs for other transactions; its replicas must be recloned");
-            SiteProblem::new(code::HISTORY_SHRANK, &[], message)
+            SiteProblem::new(ProblemCode::HistoryShrank, &[], message)
         } else {
             let message = format!(
                 "{cause}, so the set may not describe its data; {}",
                 subject.suggested_fix()
             );
-            SiteProblem::new(code::HISTORY_SHRANK, &[Target, Acknowledger, Donor], message)
+            SiteProblem::new(ProblemCode::HistoryShrank, &[Target, Acknowledger, Donor], message)
         };
         self.remember(subject, problem, None);
     }
@@ -108,7 +109,7 @@ impl ProblemHistory {
             subject.suggested_fix()
         );
         let problem = SiteProblem::new(
-            code::SOURCE_HISTORY_SHRANK,
+            ProblemCode::SourceHistoryShrank,
             &[Target, Replica, Acknowledger, Donor],
             message,
         );
@@ -125,7 +126,7 @@ impl ProblemHistory {
              transactions; {}",
             subject.suggested_fix()
         );
-        let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
+        let problem = SiteProblem::new(ProblemCode::DataMayDiffer, &[Target, Acknowledger, Donor], message);
         self.remember(subject, problem, None);
     }
 
@@ -137,17 +138,23 @@ impl ProblemHistory {
             subject.suggested_fix(),
             count = counted(count, "transaction")
         );
-        let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
+        let problem = SiteProblem::new(ProblemCode::DataMayDiffer, &[Target, Acknowledger, Donor], message);
         self.remember(subject, problem, None);
     }
 
     /// Records the primary's tables that the site lacks, if any.
     pub(super) fn record_missing_tables(&mut self, subject: Subject<'_>, missing: &[String]) {
         if missing.is_empty() {
-            return self.problems.retain(|problem| problem.code != code::TABLES_MISSING);
+            return self
+                .problems
+                .retain(|problem| problem.code != ProblemCode::TablesMissing);
         }
         let message = format!("{}; {}", describe_missing_tables(missing), subject.suggested_fix());
-        self.remember(subject, SiteProblem::new(code::TABLES_MISSING, &[Donor], message), None);
+        self.remember(
+            subject,
+            SiteProblem::new(ProblemCode::TablesMissing, &[Donor], message),
+            None,
+        );
     }
 
     /// Records that the site has a new server, whose predecessor had executed `count` transactions. While it replays the
@@ -158,7 +165,7 @@ impl ProblemHistory {
              server_id; then {}",
             subject.suggested_fix()
         );
-        let mut problem = SiteProblem::new(code::SERVER_REPLACED, &[Target], message);
+        let mut problem = SiteProblem::new(ProblemCode::ServerReplaced, &[Target], message);
         problem.transaction_count = Some(count);
         self.remember(subject, problem, None);
     }
@@ -167,7 +174,7 @@ impl ProblemHistory {
     pub(super) fn record_progress(&mut self, count: u64, is_current: bool) {
         let has_caught_up = |problem: &SiteProblem| is_current || problem.transaction_count <= Some(count);
         self.problems
-            .retain(|problem| problem.code != code::SERVER_REPLACED || !has_caught_up(problem));
+            .retain(|problem| problem.code != ProblemCode::ServerReplaced || !has_caught_up(problem));
     }
 
     /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a
@@ -185,7 +192,7 @@ impl ProblemHistory {
         let end = run.result.as_ref().map_or(subject.now, |result| result.completion_time);
         let lacks_rows = |problem: &SiteProblem| {
             let has_skipped = skips_changes(problem) && problem.transaction_count.is_some_and(|before| before != count);
-            let differs = [code::DATA_MAY_DIFFER, code::TABLES_MISSING].contains(&problem.code.as_str());
+            let differs = [ProblemCode::DataMayDiffer, ProblemCode::TablesMissing].contains(&problem.code);
             (has_skipped || differs) && !problem.prevents(Source) && problem.since <= Some(end)
         };
         run.target_site.as_ref() == Some(subject.site)
@@ -202,7 +209,7 @@ impl ProblemHistory {
         );
         self.remember(
             subject,
-            SiteProblem::new(code::DATA_MAY_DIFFER, &[Donor], message),
+            SiteProblem::new(ProblemCode::DataMayDiffer, &[Donor], message),
             None,
         );
     }
@@ -220,7 +227,7 @@ impl ProblemHistory {
             Some((reclone, discarded.only_from(reclone.server_uuid.as_uuid())))
         });
         self.problems.retain(|problem| match gtids_of(problem) {
-            _ if problem.code != code::DISCARDED_TRANSACTIONS => true,
+            _ if problem.code != ProblemCode::DiscardedTransactions => true,
             Some(set) => !lacks(&set),
             // An earlier release recorded no set.
             None => !latest
@@ -239,11 +246,11 @@ impl ProblemHistory {
         );
         self.remember(
             subject,
-            SiteProblem::new(code::DISCARDED_TRANSACTIONS, &[Donor], message),
+            SiteProblem::new(ProblemCode::DiscardedTransactions, &[Donor], message),
             Some(subject.now.max(reclone.start_time)),
         );
         for problem in &mut self.problems {
-            if problem.code == code::DISCARDED_TRANSACTIONS {
+            if problem.code == ProblemCode::DiscardedTransactions {
                 problem.gtid_set = Some(gtids_of(problem).unwrap_or_default().union(&set).to_string());
             }
         }
@@ -253,11 +260,15 @@ impl ProblemHistory {
     pub(super) fn record_late_commits(&mut self, subject: Subject<'_>, has_committed: Option<bool>) {
         let message = "it has committed transactions after it was fenced, and a client may have been told so";
         match has_committed {
-            Some(true) => self.remember(subject, SiteProblem::new(code::WRITTEN_AFTER_FENCE, &[], message), None),
+            Some(true) => self.remember(
+                subject,
+                SiteProblem::new(ProblemCode::WrittenAfterFence, &[], message),
+                None,
+            ),
             Some(false) => {}
             None => self
                 .problems
-                .retain(|problem| problem.code != code::WRITTEN_AFTER_FENCE),
+                .retain(|problem| problem.code != ProblemCode::WrittenAfterFence),
         }
     }
 
@@ -279,7 +290,7 @@ impl ProblemHistory {
             );
             self.remember(
                 subject,
-                SiteProblem::new(code::DATA_MAY_DIFFER, &[Donor], message),
+                SiteProblem::new(ProblemCode::DataMayDiffer, &[Donor], message),
                 None,
             );
         }
@@ -371,7 +382,7 @@ fn data_may_differ_problem(subject: Subject<'_>, removed: &SiteProblem) -> SiteP
             subject.suggested_fix()
         )
     };
-    SiteProblem::new(code::DATA_MAY_DIFFER, &jobs, message)
+    SiteProblem::new(ProblemCode::DataMayDiffer, &jobs, message)
 }
 
 /// The evidence against a replica that lacks these tables.

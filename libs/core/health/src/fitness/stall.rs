@@ -7,10 +7,9 @@
 use std::time::Duration;
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::code;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{Group, ProblemCode, Timestamp};
 
 /// A stall on the primary is reported after this long.
 const PRIMARY_STALL_THRESHOLD: Duration = Duration::from_secs(2);
@@ -132,7 +131,7 @@ impl Stall {
             } else {
                 self.message(group)
             };
-            SiteProblem::new(code::COMMITS_BLOCKED, jobs, message).first_seen(self.first_seen)
+            SiteProblem::new(ProblemCode::CommitsBlocked, jobs, message).first_seen(self.first_seen)
         };
         (self.duration() >= threshold).then(problem)
     }

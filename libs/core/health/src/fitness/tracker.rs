@@ -5,9 +5,7 @@ mod comparisons;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_group::fitness::{
-    annotations, apply_role, code, find_problem, has_problem, is_persistent, skips_changes,
-};
+use bloodraven_group::fitness::{annotations, apply_role, find_problem, has_problem, is_persistent, skips_changes};
 use bloodraven_group::view::recorded::{self, status_of};
 use bloodraven_group::{gtids, primary, restore, site_data, standby, tail};
 use bloodraven_gtid::GtidSet;
@@ -16,7 +14,7 @@ use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::full_copy::FullCopies;
 use super::memory::{ProblemHistory, Subject};
@@ -161,7 +159,9 @@ impl Tracker {
             .problems
             .extend(restored.into_iter().flat_map(|kept| kept.problems));
         if standby::is_standby(group) {
-            site.memory.problems.retain(|problem| problem.code != code::WAS_STANDBY);
+            site.memory
+                .problems
+                .retain(|problem| problem.code != ProblemCode::WasStandby);
         }
         let mut before = site.sample.take();
         if let Some(rewound) = &mut before
@@ -174,7 +174,7 @@ impl Tracker {
             .filter(|before| before.server_uuid != observation.server_uuid)
         {
             // The predecessor may itself have been catching up.
-            let pending = find_problem(&site.memory.problems, code::SERVER_REPLACED)
+            let pending = find_problem(&site.memory.problems, ProblemCode::ServerReplaced)
                 .and_then(|problem| problem.transaction_count);
             let count = pending.unwrap_or_else(|| recorded::count_transactions(&replaced.executed));
             *site = Site::default();
@@ -194,7 +194,7 @@ impl Tracker {
             .as_ref()
             .is_some_and(|before| !executed.contains(&before.executed) && !was_recloned(group, name, before));
         let became_writable = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
-        let was_marked = find_problem(&site.memory.problems, code::HISTORY_SHRANK)
+        let was_marked = find_problem(&site.memory.problems, ProblemCode::HistoryShrank)
             .is_some_and(|problem| !problem.unfit_for.is_empty());
         let is_primary = (is_writable || is_head) && subject.is_recorded_primary();
         self.full_copies
@@ -373,8 +373,8 @@ impl Tracker {
         }
         problems.extend(site.memory.problems.iter().cloned());
         problems.extend(live.into_iter().filter(|problem| !skips_changes(problem)));
-        let is_named =
-            has_problem(&problems, code::GUARD_NOT_RUNNING) || has_problem(&problems, code::EVENT_SCHEDULER_OFF);
+        let is_named = has_problem(&problems, ProblemCode::GuardNotRunning)
+            || has_problem(&problems, ProblemCode::EventSchedulerOff);
         problems.extend(
             self.check_idle_guard(&spec.name, site)
                 .filter(|_| !is_named && status.state == SiteState::Writable),
@@ -395,13 +395,13 @@ impl Tracker {
                     "it receives no transactions although its replication threads are running; check the network to the \
                      primary and the replica's disk"
                 };
-                problems.push(SiteProblem::new(code::RECEIVER_STALLED, &[], message));
+                problems.push(SiteProblem::new(ProblemCode::ReceiverStalled, &[], message));
             }
         }
         problems.extend(site.check_applier(status));
         if status.state == SiteState::Writable && site.full_probes >= FULL_PROBE_THRESHOLD {
             let message = "it refuses new connections with error 1040; close idle sessions, or raise max_connections";
-            problems.push(SiteProblem::new(code::TOO_MANY_CONNECTIONS, &[], message));
+            problems.push(SiteProblem::new(ProblemCode::TooManyConnections, &[], message));
         }
         apply_role(&mut problems, spec.role);
         status.problems = problems;
@@ -419,7 +419,7 @@ impl Tracker {
     fn full_replicas(&self, group: &Group, primary: &SiteName) -> Vec<String> {
         // A sidecar stops the receiver before relay logs fill the volume.
         let was_stopped =
-            |status: &SiteStatus| !status.replicating && has_problem(&status.problems, code::BINARY_LOGS_AT_RISK);
+            |status: &SiteStatus| !status.replicating && has_problem(&status.problems, ProblemCode::BinaryLogsAtRisk);
         let is_full = |name: &SiteName| {
             self.sites.get(name).is_some_and(|site| site.is_disk_stuck)
                 || status_of(group, name).is_some_and(was_stopped)
@@ -441,7 +441,7 @@ impl Tracker {
         let message = format!(
             "{cause}; check its sidecar, and run SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON"
         );
-        Some(SiteProblem::new(code::GUARD_NOT_RUNNING, &[], message))
+        Some(SiteProblem::new(ProblemCode::GuardNotRunning, &[], message))
     }
 
     /// The receive lag of a replica; absent until a primary was seen.
@@ -461,10 +461,10 @@ impl Tracker {
         let lags: Vec<Option<Duration>> = self.sites.values().map(|site| self.lag(site)).collect();
         for ((name, site), lag) in self.sites.iter_mut().zip(lags) {
             let subject = Subject { group, site: name, now };
-            let lacked_tables = has_problem(&site.memory.problems, code::TABLES_MISSING);
+            let lacked_tables = has_problem(&site.memory.problems, ProblemCode::TablesMissing);
             site.memory.drop_cleared_problems(subject);
             // Another comparison would undo an administrator's acceptance.
-            if lacked_tables && !has_problem(&site.memory.problems, code::TABLES_MISSING) {
+            if lacked_tables && !has_problem(&site.memory.problems, ProblemCode::TablesMissing) {
                 site.tables = TableCheck::Verified;
             }
             site.memory
@@ -482,12 +482,12 @@ impl Tracker {
         if !self
             .sites
             .values()
-            .any(|site| has_problem(&site.memory.problems, code::SOURCE_HISTORY_SHRANK))
+            .any(|site| has_problem(&site.memory.problems, ProblemCode::SourceHistoryShrank))
         {
             for site in self.sites.values_mut() {
                 site.memory
                     .problems
-                    .retain(|problem| problem.code != code::HISTORY_SHRANK || !problem.unfit_for.is_empty());
+                    .retain(|problem| problem.code != ProblemCode::HistoryShrank || !problem.unfit_for.is_empty());
             }
         }
         // A site that was never seen may lack anything.
@@ -505,7 +505,7 @@ impl Site {
         let message = "it applies none of the transactions that it has received; a lock or a long transaction holds up \
                        its applier, which SHOW PROCESSLIST shows";
         (status.source_delay_seconds == 0 && idle >= APPLIER_STALL_THRESHOLD)
-            .then(|| SiteProblem::new(code::APPLIER_STALLED, &[], message))
+            .then(|| SiteProblem::new(ProblemCode::ApplierStalled, &[], message))
     }
 
     fn from_status(status: &SiteStatus) -> Self {
@@ -527,12 +527,12 @@ impl Site {
             problem.since.is_none()
                 && !is_persistent(problem)
                 && ![
-                    code::PAUSED,
-                    code::RECEIVER_STALLED,
-                    code::APPLIER_STALLED,
-                    code::TOO_MANY_CONNECTIONS,
+                    ProblemCode::Paused,
+                    ProblemCode::ReceiverStalled,
+                    ProblemCode::ApplierStalled,
+                    ProblemCode::TooManyConnections,
                 ]
-                .contains(&problem.code.as_str())
+                .contains(&problem.code)
         };
         Self {
             sample: sample(),
@@ -543,7 +543,7 @@ impl Site {
             },
             memory: ProblemHistory::from_status(&status.problems),
             inherited: status.problems.iter().filter(is_inherited).cloned().collect(),
-            stale_since: find_problem(&status.problems, code::STALE).and_then(|problem| problem.since),
+            stale_since: find_problem(&status.problems, ProblemCode::Stale).and_then(|problem| problem.since),
             ..Self::default()
         }
     }
@@ -563,5 +563,5 @@ fn was_recloned(group: &Group, site: &SiteName, before: &Sample) -> bool {
 fn stale_problem(since: Timestamp) -> SiteProblem {
     let message = "it lacks transactions that are older than spec.replication.maxDataLossSeconds, so an emergency failover to it waits for an \
                    administrator; restore its replication";
-    SiteProblem::new(code::STALE, &[], message).first_seen(since)
+    SiteProblem::new(ProblemCode::Stale, &[], message).first_seen(since)
 }

@@ -1,9 +1,9 @@
 //! The problem of a primary on which a session may have written without binary logging, as loading a dump does.
 
-use bloodraven_group::fitness::{annotations, code};
+use bloodraven_group::fitness::annotations;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::{Group, SiteName, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteName, plugin};
 
 /// An acceptance repeats the problem's own time, so this compares no two clocks.
 pub fn find_problem(group: &Group, site: &SiteName, settings: &ServerSettings) -> Option<SiteProblem> {
@@ -15,5 +15,5 @@ pub fn find_problem(group: &Group, site: &SiteName, settings: &ServerSettings) -
         plugin!(group.key, "verify", "--user", "USER"),
         plugin!(group.key, "accept-data", site)
     );
-    Some(SiteProblem::new(code::UNLOGGED_WRITES, &[SiteJob::Source], message).first_seen(time))
+    Some(SiteProblem::new(ProblemCode::UnloggedWrites, &[SiteJob::Source], message).first_seen(time))
 }

@@ -1,12 +1,12 @@
 //! Decides whether a site counts as available in a disruption budget or a rollout, and which site is best to promote.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::view::recorded::status_of;
 use bloodraven_group::view::work;
 use bloodraven_group::{durability, primary, site_data};
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteRole, SiteState};
 
 use super::summary;
 
@@ -47,10 +47,10 @@ pub fn unavailability(group: &Group, site: &SiteName) -> Option<&'static str> {
 fn describe_stall(group: &Group, site: &SiteName, status: &SiteStatus) -> Option<&'static str> {
     // Without `since`, the problem is a setting such as `transaction_read_only`, not a stall.
     let mut problems = status.problems.iter();
-    if problems.any(|problem| problem.code == code::COMMITS_BLOCKED && problem.since.is_some()) {
+    if problems.any(|problem| problem.code == ProblemCode::CommitsBlocked && problem.since.is_some()) {
         return Some("cannot commit, because of a full or unresponsive disk or a global read lock");
     }
-    let is_stalled = fitness::has_problem(&status.problems, code::RECEIVER_STALLED);
+    let is_stalled = fitness::has_problem(&status.problems, ProblemCode::ReceiverStalled);
     (is_stalled && durability::is_acknowledging(group, site))
         .then_some("receives no transactions, so it cannot acknowledge commits")
 }

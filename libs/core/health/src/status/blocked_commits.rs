@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::primary;
 use bloodraven_types::history::RunSummary;
 use bloodraven_types::record::RecordedOutage;
-use bloodraven_types::{Group, SiteState, Timestamp};
+use bloodraven_types::{Group, ProblemCode, SiteState, Timestamp};
 
 /// Commits that the first probes after a failover find blocked have been so since the promotion.
 const FIRST_PROBE_ALLOWANCE: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ pub(super) fn record(history: &mut [RunSummary], group: &Group, now: Timestamp) 
     let Some(primary) = primary.filter(|site| site.state == SiteState::Writable) else {
         return;
     };
-    let Some(problem) = fitness::find_problem(&primary.problems, code::COMMITS_BLOCKED) else {
+    let Some(problem) = fitness::find_problem(&primary.problems, ProblemCode::CommitsBlocked) else {
         for blocked in history.iter_mut().filter_map(|run| run.blocked_commits.as_mut()) {
             blocked.end(now);
         }

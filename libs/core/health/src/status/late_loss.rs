@@ -1,12 +1,12 @@
 //! Corrects the loss of an emergency failover when its former primary returns.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::tail;
 use bloodraven_group::view::recorded::{self, count_transactions};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{DivergentTail, EmergencyOutcome};
 use bloodraven_types::history::{RunKind, RunSummary};
-use bloodraven_types::{Group, GroupStatus, Outcome};
+use bloodraven_types::{Group, GroupStatus, Outcome, ProblemCode};
 
 /// Adds the loss that became known when the former primary returned to the run's summary. The record of a completed run
 /// never changes. The evidence of a shutdown may arrive after the tail, so transactions can move from unacknowledged to lost.
@@ -45,7 +45,8 @@ fn add_tail(group: &Group, status: &mut GroupStatus) {
 fn add_shutdowns(status: &mut GroupStatus) {
     const MOVED: [&str; 2] = [EmergencyOutcome::Promoted.as_str(), Outcome::Succeeded.as_str()];
     for site in &status.sites {
-        let is_confirmed = site.source_host.is_none() && fitness::has_problem(&site.problems, code::UNFENCED_SHUTDOWN);
+        let is_confirmed =
+            site.source_host.is_none() && fitness::has_problem(&site.problems, ProblemCode::UnfencedShutdown);
         let errant = recorded::divergent(site).and_then(Result::ok).filter(|_| is_confirmed);
         let Some(tail) = errant
             .zip(site.server_uuid)

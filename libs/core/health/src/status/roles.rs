@@ -18,14 +18,6 @@ pub enum PublishedRole {
     Fenced,
 }
 
-/// Returns the suffix for a run's message if the role labels could not be updated, or an empty string. The publisher
-/// retries.
-pub fn label_error_suffix(error: Option<&str>) -> String {
-    error.map_or_else(String::new, |error| {
-        format!("; the role labels have not been updated yet: {error}")
-    })
-}
-
 /// Returns the role of every site's pods.
 ///
 /// While a run holds the claim, its source is `Fenced` from the fence intent on, so that the `-primary` Service drops

@@ -9,7 +9,7 @@
 
 use bloodraven_cache_topology as cache_topology;
 use bloodraven_group::deadlines::MAX_HOST_CLOCK_SKEW;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::run::follow_up;
 use bloodraven_group::run::step::{Step, Verdict, Write};
@@ -22,7 +22,7 @@ use bloodraven_types::group::{
     GroupStatus, READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
 };
 use bloodraven_types::source::FOLLOWING_CONDITION;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::status::{blocked_commits, late_loss, readiness, standby_conditions};
 
@@ -246,7 +246,7 @@ fn ready_condition(group: &Group) -> ConditionState {
         return not("TopologyPolled", message);
     }
     if let Some(message) = describe_blocked_commits(&sites, primary) {
-        return not(code::COMMITS_BLOCKED, message);
+        return not(ProblemCode::CommitsBlocked.as_str(), message);
     }
     let behind: Vec<&SiteName> = needed_replicas(&sites, primary)
         .filter(|(_, site)| !is_converged_replica(site))
@@ -323,7 +323,7 @@ fn degraded_condition(group: &Group) -> ConditionState {
         };
     };
     if let Some(message) = describe_blocked_commits(&sites, primary) {
-        return is(code::COMMITS_BLOCKED, message);
+        return is(ProblemCode::CommitsBlocked.as_str(), message);
     }
     if let Some(message) = after_cutover::describe_late_writes(group) {
         return is("FormerSourceWritten", message);
@@ -374,7 +374,7 @@ fn describe_replica_problem(
 
 fn describe_blocked_commits(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option<String> {
     let (_, status) = sites.iter().find(|(spec, _)| spec.name == *primary)?;
-    let problem = fitness::find_problem(&status.problems, code::COMMITS_BLOCKED)?;
+    let problem = fitness::find_problem(&status.problems, ProblemCode::CommitsBlocked)?;
     Some(format!("\"{primary}\" cannot commit: {}", problem.message))
 }
 

@@ -19,9 +19,9 @@ mod settings;
 
 use std::time::Duration;
 
-use bloodraven_group::standby;
 use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::lease::{SidecarAnswer, SidecarRequest, SidecarStatus};
+use bloodraven_types::released_text::SIDECAR_OF_STANDBY;
 use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, WriteLease};
 pub use messages::{DryRunError, Event, GuardProbe, Notice, SemiSyncProbe, ServerProbe, ServerProbeError, Work};
 pub use settings::SiteSettings;
@@ -164,7 +164,7 @@ impl Sidecar {
     ) -> SidecarAnswer {
         let forgotten = match (request, self.longest_lease_duration()) {
             (SidecarRequest::Status, _) => Duration::ZERO,
-            _ if self.is_standby() => return SidecarAnswer::Refused(standby::SIDECAR_PROBLEM.to_owned()),
+            _ if self.is_standby() => return SidecarAnswer::Refused(SIDECAR_OF_STANDBY.to_owned()),
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, Some(longest)) => {
                 self.promises.assume_lost_record(now, longest)
             }
@@ -227,7 +227,7 @@ impl Sidecar {
     fn status(&self, now: MonotonicTime) -> SidecarStatus {
         let me = self.holder.as_ref().and_then(Holder::own_identity);
         let mut problems = self.problems(now);
-        problems.extend(self.is_standby().then(|| standby::SIDECAR_PROBLEM.to_owned()));
+        problems.extend(self.is_standby().then(|| SIDECAR_OF_STANDBY.to_owned()));
         SidecarStatus {
             site: self.site.clone(),
             server_uuid: me.map(|me| me.server_uuid),
@@ -238,6 +238,7 @@ impl Sidecar {
             unfenced_shutdown: None,
             needed_key: None,
             knows_floor: true,
+            standby: self.is_standby(),
             server_absent_milliseconds: self.holder.as_ref().and_then(|holder| match holder.server_state() {
                 ServerState::Exited { seen } => u64::try_from(now.since(*seen).as_millis()).ok(),
                 ServerState::Unknown

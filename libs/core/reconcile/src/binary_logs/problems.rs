@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_group::fitness::code::{
-    BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED, TRANSACTIONS_PURGED as PURGED,
-};
 use bloodraven_group::fitness::{find_problem, has_problem};
 use bloodraven_group::primary;
 use bloodraven_group::view::recorded;
@@ -13,7 +10,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::binary_logs::BinaryLogReport;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EventReason, Group, SiteName, SiteState, plugin};
+use bloodraven_types::{EventReason, Group, ProblemCode, SiteName, SiteState, plugin};
 
 /// The latest report about each site. A new topology manager has none yet.
 pub type Reports = BTreeMap<SiteName, SiteReport>;
@@ -38,7 +35,10 @@ impl SiteReport {
                 failure: Some(failure), ..
             }) => Self::unmanaged(failure),
             Some(report) => Self {
-                problem: report.risk.as_ref().map(|risk| SiteProblem::new(AT_RISK, &[], risk)),
+                problem: report
+                    .risk
+                    .as_ref()
+                    .map(|risk| SiteProblem::new(ProblemCode::BinaryLogsAtRisk, &[], risk)),
                 purged: report.gtid_purged.as_ref().and_then(|set| set.parse().ok()),
             },
         }
@@ -48,7 +48,7 @@ impl SiteReport {
     pub fn unmanaged(reason: &str) -> Self {
         let message = format!("its binary logs are not purged, and may fill its volume: {reason}");
         Self {
-            problem: Some(SiteProblem::new(UNMANAGED, &[], message)),
+            problem: Some(SiteProblem::new(ProblemCode::BinaryLogsUnmanaged, &[], message)),
             purged: None,
         }
     }
@@ -63,12 +63,20 @@ pub fn apply(group: &Group, reports: &Reports, sites: &mut [SiteStatus]) {
         let recorded = |code| find_problem(&status_of(group, &name)?.problems, code).cloned();
         let problem = match (site.state == SiteState::Unreachable, reports.get(&name), purged) {
             (true, _, Some(purged)) if primary != Some(&name) => check_purged(group, site, purged),
-            (true, ..) => recorded(PURGED),
+            (true, ..) => recorded(ProblemCode::TransactionsPurged),
             (false, Some(report), _) => report.problem.clone(),
-            (false, None, _) => recorded(AT_RISK).or_else(|| recorded(UNMANAGED)),
+            (false, None, _) => {
+                recorded(ProblemCode::BinaryLogsAtRisk).or_else(|| recorded(ProblemCode::BinaryLogsUnmanaged))
+            }
         };
-        site.problems
-            .retain(|problem| ![AT_RISK, UNMANAGED, PURGED].contains(&problem.code.as_str()));
+        site.problems.retain(|problem| {
+            ![
+                ProblemCode::BinaryLogsAtRisk,
+                ProblemCode::BinaryLogsUnmanaged,
+                ProblemCode::TransactionsPurged,
+            ]
+            .contains(&problem.code)
+        });
         site.problems.extend(problem.filter(|_| super::is_enabled(group)));
     }
 }
@@ -80,15 +88,15 @@ fn check_purged(group: &Group, site: &SiteStatus, purged: &GtidSet) -> Option<Si
             "the primary has purged binary logs that it needs; when it is back, run: {}",
             plugin!(group.key, "reclone", site.name, "--cold")
         );
-        SiteProblem::new(PURGED, &[], message)
+        SiteProblem::new(ProblemCode::TransactionsPurged, &[], message)
     })
 }
 
 /// The Event for a problem that the recorded status did not have.
 pub fn event(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(EventReason, String)> {
     [
-        (AT_RISK, EventReason::BinaryLogsAtRisk),
-        (PURGED, EventReason::NeededBinaryLogsPurged),
+        (ProblemCode::BinaryLogsAtRisk, EventReason::BinaryLogsAtRisk),
+        (ProblemCode::TransactionsPurged, EventReason::NeededBinaryLogsPurged),
     ]
     .into_iter()
     .filter(|(code, _)| before.is_none_or(|before| !has_problem(&before.problems, code)))

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName};
 
 use crate::repair::rejoin;
 
@@ -103,7 +103,7 @@ pub fn is_binary_log_evidence(group: &Group, site: &SiteName, server: ServerUuid
     }
     let problems = fitness::recorded_problems(group, site);
     let is_own = transactions.without(server.as_uuid()).is_empty();
-    let logs_everything = [code::BINLOG_FILTER, code::BINLOG_UNUSABLE]
+    let logs_everything = [ProblemCode::BinlogFilter, ProblemCode::BinlogUnusable]
         .iter()
         .all(|code| !fitness::has_problem(&problems, code));
     logs_everything && (is_own || fitness::is_fit(group, site, SiteJob::Donor))

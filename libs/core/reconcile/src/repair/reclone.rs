@@ -26,7 +26,7 @@ mod error;
 mod preservation;
 pub mod reservation;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::lineage::tombstones;
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::probe_results::{ProbeResult, ProbeResults};
@@ -39,7 +39,7 @@ use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase}
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::RecloneConsent;
-use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, plugin};
+use bloodraven_types::{Group, ProblemCode, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, plugin};
 
 pub use self::donors::may_donate;
 use self::error::ConsentError;
@@ -275,7 +275,10 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         .subtract(&primary_set)
         .union(&tombstones::discarded(&held, &primary_set));
     if is_replicating_from(recipient, primary.server_uuid)
-        || fitness::has_problem(&fitness::recorded_problems(group, site), code::SOURCE_HISTORY_SHRANK)
+        || fitness::has_problem(
+            &fitness::recorded_problems(group, site),
+            ProblemCode::SourceHistoryShrank,
+        )
     {
         // The primary's latest transactions may be visible on the recipient first. After a reset of the primary, its
         // GTIDs are meaningless.
@@ -384,7 +387,7 @@ pub fn replication_obstacle(group: &Group, site: &SiteName) -> Option<Convergenc
     reclone_convergence(group, site).or_else(|| {
         let mut problems = fitness::status_of(group, site)?.problems.iter();
         let problem = problems
-            .find(|problem| [code::NOT_RESTORED, code::SOURCE_HISTORY_SHRANK].contains(&problem.code.as_str()))?;
+            .find(|problem| [ProblemCode::NotRestored, ProblemCode::SourceHistoryShrank].contains(&problem.code))?;
         // The status may not show yet that a reclone has replaced the data.
         let is_rejoining = active_reclone(group).is_some_and(|reclone| reclone.site == *site);
         let (state, reason) =

@@ -7,14 +7,11 @@
 
 use bloodraven_group::{primary, standby};
 use bloodraven_types::observation::{EventStatus, ScheduledEvent};
+use bloodraven_types::released_text::EVENT_PENDING;
 use bloodraven_types::schedule::EventSchedule;
 use bloodraven_types::{Group, SiteName};
 
 use crate::repair;
-
-/// The suffix of an event's entry in `disabled` until the topology manager has tried to enable it. It is stored in the
-/// status and compared, so it must not change.
-const PENDING_SUFFIX: &str = ": is about to be switched on";
 
 /// Returns the primary whose events should be reconciled now, or `None` while another run or component owns the sites.
 pub fn primary_to_reconcile<'a>(group: &'a Group, owner: &str) -> Option<&'a SiteName> {
@@ -56,7 +53,8 @@ pub fn intent_record(primary: &SiteName, due: &[&ScheduledEvent], here: &[Schedu
     EventSchedule {
         site: primary.clone(),
         enabled: enabled_event_names(here).into_iter().chain(names.clone()).collect(),
-        disabled: names.map(|name| name + PENDING_SUFFIX).collect(),
+        disabled: names.clone().map(|name| name + EVENT_PENDING).collect(),
+        pending: names.collect(),
     }
 }
 
@@ -66,9 +64,8 @@ pub fn resume_intent<'a>(known: &EventSchedule, here: &'a [ScheduledEvent]) -> (
     let stopped = here
         .iter()
         .filter(|event| event.status == EventStatus::DisabledOnReplica);
-    let due = stopped.filter(|event| known.disabled.contains(&(event.full_name() + PENDING_SUFFIX)));
-    let refused = known.disabled.iter().filter(|entry| !entry.ends_with(PENDING_SUFFIX));
-    (due.collect(), refused.cloned().collect())
+    let due = stopped.filter(|event| known.is_pending(&event.full_name()));
+    (due.collect(), known.refused().cloned().collect())
 }
 
 #[cfg(test)]
@@ -100,6 +97,7 @@ mod tests {
             site: "iad".into(),
             enabled: vec!["shop.tick".to_owned(), "shop.late".to_owned()],
             disabled: Vec::new(),
+            pending: Vec::new(),
         };
         let former = [event("tick", Enabled), event("off", Disabled), event("late", Disabled)];
         assert_eq!(names(&events_to_enable(&known, Some(&former), &here)), ["tick"]);
@@ -119,6 +117,7 @@ mod tests {
             resume_intent(&known, &[event("tick", EventStatus::Disabled)]),
             (vec![], vec![])
         );
+        known.pending.clear();
         known.disabled = vec!["shop.off: refused".to_owned()];
         assert_eq!(resume_intent(&known, &here), (vec![], known.disabled.clone()));
     }

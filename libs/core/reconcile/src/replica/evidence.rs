@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::view::ServerView;
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::fitness::settings;
@@ -11,7 +11,7 @@ use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity};
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::relay_log::RelayLogFiles;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName};
 
 use super::desired::Desired;
 use super::result::ConvergenceResult;
@@ -213,7 +213,7 @@ impl Evidence {
     /// `DROP TABLE` would destroy the last copy of that table.
     pub(super) fn reason_to_skip(&self, desired: &Desired<'_>) -> Result<Option<String>, Read> {
         let problems = fitness::recorded_problems(self.group(desired), desired.name());
-        Ok(match fitness::find_problem(&problems, code::PAUSED) {
+        Ok(match fitness::find_problem(&problems, ProblemCode::Paused) {
             Some(pause) => Some(pause.message.clone()),
             None => settings::reason_to_skip_channels(self.settings()?),
         })

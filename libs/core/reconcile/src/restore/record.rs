@@ -11,7 +11,9 @@ use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord, SiteSpec};
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{DeferredSite, Restore, SavedChannel};
-use bloodraven_types::{Group, GroupStatus, Phase, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp};
+use bloodraven_types::{
+    Group, GroupStatus, Phase, ProblemCode, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp,
+};
 
 /// Why a restore cannot go on.
 #[derive(Debug, thiserror::Error)]
@@ -152,9 +154,9 @@ pub fn require_claim(group: &Group) -> Result<(), Refusal> {
 /// emergency failover would bring a writer back, and that needs the write lease.
 pub fn check_fence_is_reversible(group: &Group) -> Result<(), Refusal> {
     let mut sites = group.status.sites.iter();
-    match sites.find(|site| {
-        site.divergent_gtid.is_some() && !fitness::has_problem(&site.problems, fitness::code::NOT_RESTORED)
-    }) {
+    match sites
+        .find(|site| site.divergent_gtid.is_some() && !fitness::has_problem(&site.problems, ProblemCode::NotRestored))
+    {
         Some(site) if !group.spec.write_lease.enabled => Err(Refusal::IrreversibleFence(site.name.clone())),
         Some(_) | None => Ok(()),
     }

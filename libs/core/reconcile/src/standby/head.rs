@@ -11,7 +11,7 @@ use bloodraven_health::detection::{PrimaryState, SiteDetector};
 use bloodraven_health::fitness::Stall;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::source::{SourceState, WritesStopped};
-use bloodraven_types::{Group, LeaseState, SiteName, SiteRole, SiteState, Timestamp, WriteLease};
+use bloodraven_types::{Group, LeaseState, ProblemCode, SiteName, SiteRole, SiteState, Timestamp, WriteLease};
 
 use super::received::usable_transactions;
 use super::source::is_merely_ahead;
@@ -27,7 +27,7 @@ pub fn is_in_question(group: &Group) -> bool {
 /// The problem of a site whose commits hang.
 pub fn find_stall<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SiteProblem> {
     let problems = &fitness::status_of(group, site)?.problems;
-    fitness::find_problem(problems, fitness::code::COMMITS_BLOCKED).filter(|problem| problem.since.is_some())
+    fitness::find_problem(problems, ProblemCode::CommitsBlocked).filter(|problem| problem.since.is_some())
 }
 
 /// Why no site replaces an unreachable head.

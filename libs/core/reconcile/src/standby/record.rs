@@ -205,6 +205,7 @@ pub fn record_events(group: &mut Group, source: &SourceView) {
         site: SiteName::new(SOURCE_AS_SITE),
         enabled: source.enabled_events.clone(),
         disabled: Vec::new(),
+        pending: Vec::new(),
     }));
 }
 

@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Group;
-use crate::annotation;
 use crate::backup::BackupStatus;
 use crate::cache::DragonflyStatus;
 use crate::cache_snapshot::CacheSnapshot;
@@ -26,6 +25,7 @@ use crate::restore::Restore;
 use crate::schedule::EventSchedule;
 use crate::source::SourceStatus;
 use crate::time::{ConfigDuration, Timestamp};
+use crate::{annotation, released_text};
 
 /// The observed state of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -127,6 +127,9 @@ pub struct GroupStatus {
     /// The relation to `spec.source`. While the group follows it, `activeSite` is the head, which is read-only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Box<SourceStatus>>,
+    /// The planned failover whose automation hold was last acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledged_hold: Option<RunId>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
@@ -247,6 +250,17 @@ pub struct SiteStatus {
     /// The error from the last probe or step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// Whether the last probe got no response at all, not even a refusal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub probe_timed_out: bool,
+}
+
+impl SiteStatus {
+    /// Whether the last recorded probe got no response at all.
+    pub fn has_timed_out(&self) -> bool {
+        self.probe_timed_out
+            || (self.message.as_ref()).is_some_and(|message| message.contains(released_text::TIMED_OUT))
+    }
 }
 
 /// `status.semiSync`: the evidence that an emergency failover uses to decide whether the old primary can still

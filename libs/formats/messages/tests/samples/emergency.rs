@@ -209,6 +209,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             detail: Some("the sidecar does not answer".to_owned()),
             unapplied_gtid: None,
             source_delay_seconds: None,
+            unfenced_shutdown: false,
         }],
         target_site: Some("pdx".into()),
         target_server_uuid: Some(target_uuid()),
@@ -228,6 +229,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             target_server_uuid: target_uuid(),
             confirmation_time: Some(at(16)),
             warnings: vec![Warning::DNSUpdateFailed],
+            label_error: None,
         }),
         dns: Some(DnsPublication {
             state: StepState::Failed,

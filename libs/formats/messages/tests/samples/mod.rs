@@ -434,6 +434,7 @@ fn full_run() -> PlannedFailover {
             target_server_uuid: target_uuid(),
             confirmation_time: Some(at(12)),
             warnings: vec![Warning::UnreachablePeers],
+            label_error: None,
         }),
         dns: Some(DnsPublication {
             state: StepState::Failed,

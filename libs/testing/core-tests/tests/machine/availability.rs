@@ -1,12 +1,11 @@
 //! Which sites count as available, and the order of the candidates.
 
-use bloodraven_group::fitness::code;
 use bloodraven_health::status::availability::{Readiness, is_caught_up, ranked_candidates, unavailability};
 use bloodraven_types::annotation::PAUSED_SITES;
 use bloodraven_types::enums::{Durability, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, Reclone, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Group, ProblemCode, Reclone, SiteName, SiteRole, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, site};
 
@@ -22,7 +21,9 @@ fn ranking(group: &Group) -> Vec<&str> {
 #[test]
 fn a_faulty_replica_is_unavailable() {
     let faults: [fn(&mut SiteStatus); 9] = [
-        |status| status.problems = vec![SiteProblem::new(code::COMMITS_BLOCKED, &[], "disk full").first_seen(at(0))],
+        |status| {
+            status.problems = vec![SiteProblem::new(ProblemCode::CommitsBlocked, &[], "disk full").first_seen(at(0))]
+        },
         |status| status.state = SiteState::Unknown,
         |status| status.state = SiteState::Unreachable,
         |status| status.state = SiteState::Saturated,
@@ -157,7 +158,7 @@ fn a_candidate_becomes_ready_when_it_could_take_over() {
 #[test]
 fn a_stalled_acknowledger_is_unavailable() {
     let mut group = groups::orders();
-    groups::status_of(&mut group, FRA).problems = vec![SiteProblem::new(code::RECEIVER_STALLED, &[], "stalled")];
+    groups::status_of(&mut group, FRA).problems = vec![SiteProblem::new(ProblemCode::ReceiverStalled, &[], "stalled")];
     assert!(is_available(&group, FRA));
     group.spec.durability = Some(Durability::SemiSync);
     assert!(!is_available(&group, FRA));

@@ -4,13 +4,13 @@ use std::assert_matches;
 use std::time::Duration;
 
 use bloodraven_group::claimant::{ClaimRefusal, ClaimWatch, Claimant, release, take};
-use bloodraven_group::fitness::code;
 use bloodraven_group::ownership::claim::{Claim, holder};
 use bloodraven_group::standby::SEED_CLAIM_HOLDER;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{
-    ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, SiteState, WaitReason, annotation,
+    ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, ProblemCode, Reason, RunId, SiteState, WaitReason,
+    annotation,
 };
 use uuid::Uuid;
 
@@ -315,7 +315,7 @@ fn a_claim_expires_only_when_writes_need_it() {
         group.annotations.insert(key.to_owned(), value.to_owned());
     }
     fn block_commits(group: &mut Group, is_blocked: bool) {
-        let problem = is_blocked.then(|| SiteProblem::new(code::COMMITS_BLOCKED, &[], ""));
+        let problem = is_blocked.then(|| SiteProblem::new(ProblemCode::CommitsBlocked, &[], ""));
         groups::status_of(group, IAD).problems = Vec::from_iter(problem);
     }
     fn make_standby(group: &mut Group, _: u64) {

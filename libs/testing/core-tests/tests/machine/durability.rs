@@ -5,14 +5,14 @@ use std::assert_matches;
 
 use bloodraven_failover::emergency::{Choice, choose_target, waits_for_shutdown};
 use bloodraven_group::durability::spare_ackers::{abandoned_targets, hand_over};
-use bloodraven_group::durability::{self, CONFIRMED_BY_SHUTDOWN, quorum, with_acker_listed};
+use bloodraven_group::durability::{self, quorum, with_acker_listed};
 use bloodraven_health::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_reconcile::replica::RecordChange;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{FailoverRecord, MemberServer, SemiSyncInForce, SemiSyncStatus, SiteStatus};
-use bloodraven_types::{EmergencyFailover, EventReason, Group, Phase, SiteName, SiteSpec};
+use bloodraven_types::{EmergencyFailover, EventReason, Group, Phase, ProblemCode, SiteName, SiteSpec};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, servers, site};
 
@@ -122,7 +122,7 @@ fn an_unfenced_shutdown_outlasts_its_report() {
     let (mut group, mut reported) = survey(1, &[]);
     let (_, unreported) = survey(1, &[(PDX, 99), (FRA, 99)]);
     assert_eq!(choose_site(&group, &unreported, None), Ok(site(PDX)));
-    reported.sites[0].problems = Some(vec![SiteProblem::new(CONFIRMED_BY_SHUTDOWN, &[], "")]);
+    reported.sites[0].problems = Some(vec![SiteProblem::new(ProblemCode::ConfirmedByShutdown, &[], "")]);
     for surveyed in [&reported, &unreported] {
         let candidates = choose_target(&group, surveyed, true, None).candidates;
         group.status.emergency.as_mut().unwrap().candidates = candidates;
@@ -136,7 +136,7 @@ fn the_last_transaction_ends_the_wait_for_a_shutdown() {
     let (mut group, unreported) = survey(1, &[(PDX, 98), (FRA, 99)]);
     for (last, waits) in [(None, true), (Some("100"), true), (Some("99"), false)] {
         let mut reported = unreported.clone();
-        let mut problem = SiteProblem::new(CONFIRMED_BY_SHUTDOWN, &[], "");
+        let mut problem = SiteProblem::new(ProblemCode::ConfirmedByShutdown, &[], "");
         problem.gtid_set = last.map(|last| gtids(IAD, last));
         reported.sites[0].problems = Some(vec![problem]);
         for surveyed in [&reported, &unreported] {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::code;
 use bloodraven_health::blocked_primary::detect_loss;
 use bloodraven_health::detection::{ProbeOutcome, SiteDetector};
 use bloodraven_health::fitness::{Inspection, Tracker};
 use bloodraven_reconcile::repair::evidence::is_binary_log_evidence;
+use bloodraven_types::ProblemCode;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, WaitingCommit};
@@ -21,14 +21,18 @@ fn a_filtered_binary_log_is_no_evidence() {
     for (problem, transactions, expected) in [
         (None, gtids(IAD, "9"), true),
         (None, format!("{GIVEN_UP}:1"), false),
-        (Some(code::REPLICATION_FILTER), gtids(FRA, "1"), true),
-        (Some(code::REPLICATION_FILTER), gtids(IAD, "9"), false),
-        (Some(code::DATA_MAY_DIFFER), gtids(IAD, "9"), false),
-        (Some(code::BINLOG_FILTER), gtids(FRA, "1"), false),
+        (Some(ProblemCode::ReplicationFilter), gtids(FRA, "1"), true),
+        (Some(ProblemCode::ReplicationFilter), gtids(IAD, "9"), false),
+        (Some(ProblemCode::DataMayDiffer), gtids(IAD, "9"), false),
+        (Some(ProblemCode::BinlogFilter), gtids(FRA, "1"), false),
     ] {
         let mut group = groups::orders();
         let problems = &mut groups::status_of(&mut group, FRA).problems;
-        problems.extend(problem.map(|code| SiteProblem::new(code, &[SiteJob::Donor], "")));
+        problems.extend(
+            problem
+                .clone()
+                .map(|code| SiteProblem::new(code, &[SiteJob::Donor], "")),
+        );
         let is_evidence =
             is_binary_log_evidence(&group, &site(FRA), groups::server(FRA), &transactions.parse().unwrap());
         assert_eq!(is_evidence, expected, "{problem:?} {transactions}");

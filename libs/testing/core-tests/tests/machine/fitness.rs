@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::lineage::tombstones::tombstones_for;
 use bloodraven_group::lineage::{History, SiteData};
 use bloodraven_gtid::GtidSet;
@@ -16,7 +16,7 @@ use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
 use bloodraven_types::inspection::{ServerSettings, TableInventory};
-use bloodraven_types::{Group, HolderIdentity, RecloneRequest, SiteRole, SiteState};
+use bloodraven_types::{Group, HolderIdentity, ProblemCode, RecloneRequest, SiteRole, SiteState};
 
 use crate::kit::monitor::Monitor;
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -85,7 +85,7 @@ fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
     monitor.poll_healthy(PDX, 9);
     monitor.restart();
     monitor.poll_healthy(PDX, 10);
-    assert_eq!(monitor.problem_codes(PDX), [code::DATA_MAY_DIFFER]);
+    assert_eq!(monitor.problem_codes(PDX), [ProblemCode::DataMayDiffer]);
 
     let accepted = format!("{PDX}={}", at(0));
     monitor.group.annotations.insert(ACCEPTED_DATA.to_owned(), accepted);
@@ -94,7 +94,7 @@ fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
 
     monitor.poll(PDX, 11, settings_with_filter(), None);
     monitor.poll_healthy(PDX, 11);
-    assert_eq!(monitor.problem_codes(PDX), [code::DATA_MAY_DIFFER]);
+    assert_eq!(monitor.problem_codes(PDX), [ProblemCode::DataMayDiffer]);
 }
 
 /// A problem with a site's data that was recorded under another role rules out the promotion as soon as the role
@@ -165,8 +165,8 @@ fn a_new_server_needs_all_tables() {
     monitor.restart();
     monitor.poll_healthy(IAD, 5);
     for (of, missing, expected) in [
-        (AMS, vec![], vec![code::SERVER_REPLACED]),
-        (PDX, vec!["app.legacy".to_owned()], vec![code::TABLES_MISSING]),
+        (AMS, vec![], vec![ProblemCode::ServerReplaced]),
+        (PDX, vec!["app.legacy".to_owned()], vec![ProblemCode::TablesMissing]),
         (PDX, vec![], vec![]),
     ] {
         let compared = ComparedTables {
@@ -198,12 +198,7 @@ fn a_comparison_during_a_clone_is_ignored() {
         .tracker
         .record_tables(&monitor.group, &site(PDX), &compared, at(5));
     monitor.poll_healthy(PDX, 5);
-    assert!(
-        !monitor
-            .problem_codes(PDX)
-            .iter()
-            .any(|found| *found == code::TABLES_MISSING)
-    );
+    assert!(!monitor.problem_codes(PDX).contains(&ProblemCode::TablesMissing));
 }
 
 /// A primary's binary log filter is remembered even if it let no transaction through.
@@ -215,13 +210,13 @@ fn unlogged_writes_are_remembered() {
     monitor.poll_healthy(IAD, 5);
     monitor.poll(IAD, 5, settings, None);
     monitor.poll_healthy(IAD, 5);
-    assert_eq!(monitor.problem_codes(IAD), [code::DATA_MAY_DIFFER]);
+    assert_eq!(monitor.problem_codes(IAD), [ProblemCode::DataMayDiffer]);
 }
 
 /// A site that was down while a reclone discarded GTIDs is fit again only if it returns without them.
 #[test]
 fn discarded_gtids_are_remembered_after_their_reuse() {
-    for (count, expected) in [(5, vec![]), (7, vec![code::DISCARDED_TRANSACTIONS])] {
+    for (count, expected) in [(5, vec![]), (7, vec![ProblemCode::DiscardedTransactions])] {
         let mut monitor = Monitor::new();
         for (phase, primary) in [("Cloning", 5), ("Succeeded", 20)] {
             let reclone = serde_json::json!({
@@ -268,7 +263,7 @@ fn tombstones_tell_empty_transactions_from_discarded_ones() {
         let mut status = groups::status_of(&mut group, FRA).clone();
         tracker.fill_site_status(&group, group.site(&site(FRA)).unwrap(), &mut status);
         assert_eq!(
-            fitness::has_problem(&status.problems, code::DISCARDED_TRANSACTIONS),
+            fitness::has_problem(&status.problems, ProblemCode::DiscardedTransactions),
             errant.is_some()
         );
     }
@@ -297,7 +292,10 @@ fn a_former_primary_is_watched_until_it_rejoins() {
     assert!(probe(&mut group, server(IAD), "1-103").is_empty());
     assert!(probe(&mut group.clone(), server(IAD).after_rewind(), "1-103").is_empty());
     for _ in 0..2 {
-        assert_eq!(probe(&mut group, server(IAD), "1-104"), [code::WRITTEN_AFTER_FENCE]);
+        assert_eq!(
+            probe(&mut group, server(IAD), "1-104"),
+            [ProblemCode::WrittenAfterFence]
+        );
     }
     groups::status_of(&mut group, IAD).source_host = Some("pdx:3306".to_owned());
     assert!(probe(&mut group, server(IAD), "1-104").is_empty());
@@ -322,8 +320,8 @@ fn a_reset_is_remembered_after_the_primary_passes_its_old_gtids() {
     monitor.poll_healthy(IAD, 2);
     monitor.poll_healthy(IAD, 500);
     monitor.poll_healthy(PDX, 500);
-    assert_eq!(monitor.problem_codes(IAD), [code::HISTORY_SHRANK]);
-    assert_eq!(monitor.problem_codes(PDX), [code::SOURCE_HISTORY_SHRANK]);
+    assert_eq!(monitor.problem_codes(IAD), [ProblemCode::HistoryShrank]);
+    assert_eq!(monitor.problem_codes(PDX), [ProblemCode::SourceHistoryShrank]);
 }
 
 /// A replica that stays ahead of the primary's own GTIDs is remembered, but one that appears ahead only once is not.
@@ -338,7 +336,10 @@ fn only_a_replica_that_stays_ahead_is_remembered() {
         monitor.poll_healthy(PDX, 9);
         monitor.poll_healthy(IAD, 20);
         monitor.poll_healthy(PDX, 20);
-        assert_eq!(monitor.problem_codes(PDX) == [code::DATA_MAY_DIFFER], is_remembered);
+        assert_eq!(
+            monitor.problem_codes(PDX) == [ProblemCode::DataMayDiffer],
+            is_remembered
+        );
     }
 }
 
@@ -357,7 +358,7 @@ fn only_a_reset_of_the_binary_log_counts() {
         let mut monitor = Monitor::new();
         monitor.poll(IAD, 5, log(0, "first"), None);
         monitor.poll(IAD, 9, log(1, event), None);
-        assert_eq!(monitor.problem_codes(IAD) == [code::HISTORY_SHRANK], was_reset);
+        assert_eq!(monitor.problem_codes(IAD) == [ProblemCode::HistoryShrank], was_reset);
     }
 }
 
@@ -386,7 +387,7 @@ fn a_replica_that_receives_nothing_becomes_stale() {
         monitor.poll_healthy(IAD, 9);
         monitor.poll_healthy(PDX, count);
         assert_eq!(
-            monitor.problem_codes(PDX) == [code::STALE],
+            monitor.problem_codes(PDX) == [ProblemCode::Stale],
             is_stale,
             "after {seconds} s"
         );
@@ -400,7 +401,7 @@ fn a_lost_key_rules_out_a_candidate() {
     settings.undecryptable.push("app/cards".to_owned());
     for name in [IAD, PDX] {
         let problems = problems_of(name, settings.clone());
-        let problem = fitness::find_problem(&problems, code::CANNOT_DECRYPT).unwrap();
+        let problem = fitness::find_problem(&problems, ProblemCode::CannotDecrypt).unwrap();
         assert!(problem.message.contains("app/cards"), "{problem:?}");
         assert!(problem.prevents(SiteJob::Target) && problem.prevents(SiteJob::Donor));
         assert!(!problem.prevents(SiteJob::Source) && !problem.prevents(SiteJob::Replica));

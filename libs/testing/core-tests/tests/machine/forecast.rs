@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::{Evidence, forecast};
-use bloodraven_group::fitness::code;
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_health::fitness::Tracker;
 use bloodraven_health::status::readiness::{self, Debounce};
@@ -13,7 +12,7 @@ use bloodraven_types::enums::{Durability, EmergencyPhase};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, FAILOVER_READY_CONDITION, SemiSyncInForce, SemiSyncStatus};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{EventReason, Group, SiteRole, SiteState};
+use bloodraven_types::{EventReason, Group, ProblemCode, SiteRole, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, promoted, set_hold};
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -90,7 +89,7 @@ impl Scene {
 /// Neither the forecast nor the failover itself claims to be lossless if a session has set `sql_log_bin` on the primary.
 #[test]
 fn unlogged_writes_are_a_possible_loss() {
-    let problem = SiteProblem::new(code::UNLOGGED_WRITES, &[SiteJob::Source], "").first_seen(at(0));
+    let problem = SiteProblem::new(ProblemCode::UnloggedWrites, &[SiteJob::Source], "").first_seen(at(0));
     let mut scene = Scene::new(Durability::SemiSync);
     groups::status_of(&mut scene.group, IAD).problems.push(problem.clone());
     assert_eq!(scene.forecast().reason, "MayLoseWrites");

@@ -238,6 +238,7 @@ fn a_failed_check_is_not_a_missing_permission() {
         MissingRight {
             right: "patch pods".to_owned(),
             optional: true,
+            error: None,
         },
     ];
     let failure = "publisher could not check its permissions with the API server: timed out";

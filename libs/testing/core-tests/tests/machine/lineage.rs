@@ -1,7 +1,6 @@
 //! The recorded lineage, and the standing of sites that the small worlds do not model.
 
 use bloodraven_failover::emergency::{Choice, choose_target, missing_lease_wait};
-use bloodraven_group::fitness::code;
 use bloodraven_group::lineage::{Defect, History, SiteData, Standing};
 use bloodraven_health::status::summary::updated_summary;
 use bloodraven_types::emergency::{Surveyed, SurveyedSite};
@@ -9,7 +8,7 @@ use bloodraven_types::enums::{DivergentTail, EmergencyPhase, EmergencyWaitReason
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{Group, HolderIdentity, SiteState};
+use bloodraven_types::{Group, HolderIdentity, ProblemCode, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, not_promoted};
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -160,7 +159,7 @@ fn a_shutdown_corrects_a_proven_loss() {
         let former = groups::status_of(&mut group, IAD);
         former.divergent_gtid = Some(gtids(IAD, "101-107"));
         former.divergent_tail = Some(DivergentTail::AcknowledgedPossible);
-        former.problems = vec![SiteProblem::new(code::UNFENCED_SHUTDOWN, &[], "shut down")];
+        former.problems = vec![SiteProblem::new(ProblemCode::UnfencedShutdown, &[], "shut down")];
         let summary = updated_summary(&group, at(9)).unwrap().history.remove(0);
         assert_eq!(
             (summary.lost_transaction_count, summary.unacknowledged_transaction_count),

@@ -1,6 +1,5 @@
 //! The evidence that a rewind and an automatic reclone need.
 
-use bloodraven_group::fitness::code;
 use bloodraven_group::tail::{classify, prove_unacknowledged};
 use bloodraven_reconcile::repair::reclone::automatic::{explain_inaction, next_request, retry_time};
 use bloodraven_reconcile::repair::rewind::{StartDecision, decide_start};
@@ -10,7 +9,7 @@ use bloodraven_types::fitness::{FullCopy, SiteProblem};
 use bloodraven_types::group::SemiSyncInForce;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::rejoin::RejoinPolicy;
-use bloodraven_types::{EmergencyFailover, Group, SiteRole, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, ProblemCode, SiteRole, SiteState};
 use serde_json::{from_value, json};
 
 use crate::kit::emergency::EmergencyFixture;
@@ -162,7 +161,7 @@ fn a_primary_waits_for_a_slow_successor() {
 fn later_commits_change_the_class_of_a_tail() {
     let later: [Change; 2] = [
         |group| group.status.sites[0].saved_tail.as_mut().unwrap().server_start_time = Some(at(5)),
-        |group| group.status.sites[0].problems = vec![SiteProblem::new(code::WRITTEN_AFTER_FENCE, &[], "")],
+        |group| group.status.sites[0].problems = vec![SiteProblem::new(ProblemCode::WrittenAfterFence, &[], "")],
     ];
     for group in later.map(replaced) {
         let tail = gtids(IAD, "101-103").parse().unwrap();
@@ -202,7 +201,7 @@ fn an_automatic_reclone_needs_the_whole_proof() {
         |group| group.status.sites[0].saved_tail = None,
         |group| group.status.sites[0].divergent_gtid = Some(gtids(IAD, "101-104")),
         |group| run(group).run_id = from_value(json!(uuid::Uuid::from_u128(10))).unwrap(),
-        |group| group.status.sites[0].problems = vec![SiteProblem::new(code::UNLOGGED_WRITES, &[], "")],
+        |group| group.status.sites[0].problems = vec![SiteProblem::new(ProblemCode::UnloggedWrites, &[], "")],
         |group| group.status.sites[0].full_copy = Some(FullCopy::Original),
         |group| group.status.sites[2].replicating = false,
     ];

@@ -1,12 +1,11 @@
 //! The findings for sites that would replicate from a later MySQL release series.
 
 use bloodraven_failover::checks::site_problems as planned;
-use bloodraven_group::fitness::code;
 use bloodraven_health::fitness::rules::Settings;
 use bloodraven_types::annotation::{PAUSED_SITES, TERMINATING_PRIMARY};
 use bloodraven_types::enums::Severity;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, ProblemCode, SiteName};
 
 use crate::kit::{FRA, IAD, PDX, groups, site};
 
@@ -20,7 +19,7 @@ fn findings(group: &Group, versions: [&str; 3]) -> Vec<(SiteName, Severity)> {
     }
     planned::collect_findings(group, &site(IAD), &site(PDX), &settings)
         .into_iter()
-        .filter(|finding| finding.code.as_deref() == Some(code::OLDER_RELEASE_SERIES))
+        .filter(|finding| finding.code.as_deref() == Some(ProblemCode::OlderReleaseSeries.as_str()))
         .map(|finding| (finding.site.unwrap(), finding.severity))
         .collect()
 }

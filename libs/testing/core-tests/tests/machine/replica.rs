@@ -1,7 +1,6 @@
 //! The plans for a replica, by mandate, state of its channel, and duty.
 
 use bloodraven_group::durability::{self, AckDuty};
-use bloodraven_group::fitness::code;
 use bloodraven_gtid::GtidSet;
 use bloodraven_reconcile::replica::{
     Acknowledger, Action, Change, Convergence, Desired, Generation, Mandate, RecordChange, Spare,
@@ -9,7 +8,7 @@ use bloodraven_reconcile::replica::{
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, Durability};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{Group, Phase, RunId, SiteRole};
+use bloodraven_types::{Group, Phase, ProblemCode, RunId, SiteRole};
 
 use crate::kit::replica::{Replica, history};
 use crate::kit::{FRA, IAD, PDX, World, groups, gtids, server, site};
@@ -121,7 +120,7 @@ fn converging_mandates() -> [Mandate; 2] {
 
 fn under_claim(mut group: Group) -> Group {
     group.status.claim = Some(groups::other_claim(ClaimKind::Recovery));
-    groups::status_of(&mut group, IAD).problems = vec![SiteProblem::new(code::COMMITS_BLOCKED, &[], "")];
+    groups::status_of(&mut group, IAD).problems = vec![SiteProblem::new(ProblemCode::CommitsBlocked, &[], "")];
     group
 }
 

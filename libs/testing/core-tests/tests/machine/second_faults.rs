@@ -3,12 +3,11 @@
 use std::assert_matches;
 
 use bloodraven_failover::emergency::{Choice, choose_target};
-use bloodraven_group::fitness::code;
-use bloodraven_types::Group;
 use bloodraven_types::emergency::Surveyed;
 use bloodraven_types::enums::{Durability, EmergencyPhase};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus};
+use bloodraven_types::{Group, ProblemCode};
 
 use crate::kit::emergency::EmergencyFixture;
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -62,7 +61,7 @@ fn an_acknowledger_that_is_ahead_does_not_count() {
 /// Only an administrator replaces a primary that kept changes out of its binary log.
 #[test]
 fn unlogged_changes_are_not_given_up() {
-    for code in [code::BINLOG_FILTER, code::DATA_MAY_DIFFER] {
+    for code in [ProblemCode::BinlogFilter, ProblemCode::DataMayDiffer] {
         let mut group = after_loss(Durability::SemiSync, &[]);
         let problem = SiteProblem::new(code, &[SiteJob::Source, SiteJob::Donor], "");
         groups::status_of(&mut group, IAD)

@@ -3,11 +3,11 @@
 use std::assert_matches;
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_reconcile::repair::reclone::{self, RequestDecision};
-use bloodraven_types::RecloneRequest;
 use bloodraven_types::fitness::{FullCopy, SiteProblem};
 use bloodraven_types::inspection::{CommitWait, ServerSettings};
+use bloodraven_types::{ProblemCode, RecloneRequest};
 
 use crate::kit::monitor::Monitor;
 use crate::kit::{AMS, FRA, IAD, PDX, groups, site};
@@ -30,7 +30,7 @@ fn only_a_persistent_stall_leads_to_a_failover() {
         }
         assert_eq!(monitor.is_failover_due(), is_due, "{cause:?}");
         assert_eq!(
-            monitor.problem_codes(IAD) == [code::COMMITS_BLOCKED],
+            monitor.problem_codes(IAD) == [ProblemCode::CommitsBlocked],
             progress == 0,
             "{cause:?}"
         );
@@ -47,7 +47,7 @@ fn describe_missing_acknowledgements(fault: impl Fn(&mut Monitor)) -> String {
     }
     let problem = fitness::find_problem(
         &groups::status_of(&mut monitor.group, IAD).problems,
-        code::COMMITS_BLOCKED,
+        ProblemCode::CommitsBlocked,
     );
     problem.unwrap().message.clone()
 }
@@ -65,7 +65,7 @@ fn a_full_replica_is_named_by_the_primary() {
     let stop_receiver = |monitor: &mut Monitor| {
         let status = groups::status_of(&mut monitor.group, PDX);
         status.replicating = false;
-        status.problems = vec![SiteProblem::new(code::BINARY_LOGS_AT_RISK, &[], "")];
+        status.problems = vec![SiteProblem::new(ProblemCode::BinaryLogsAtRisk, &[], "")];
     };
     for message in [hang, abort, stop_receiver].map(describe_missing_acknowledgements) {
         assert!(

@@ -12,7 +12,7 @@ use bloodraven_failover::planned::{Refusal, validate};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, TERMINATING_PRIMARY};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::Finding;
-use bloodraven_types::{Phase, SiteName, SiteRole, SiteState, WaitReason};
+use bloodraven_types::{Phase, ProblemCode, SiteName, SiteRole, SiteState, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
 
@@ -271,7 +271,6 @@ fn a_backup_on_the_target_is_killed_as_a_last_resort() {
 #[test]
 fn a_primary_with_unlogged_writes_is_awaited_for_a_while() {
     use bloodraven_failover::planned::termination::RETURN_TIMEOUT;
-    use bloodraven_group::fitness::code;
     use bloodraven_types::fitness::SiteProblem;
 
     let mut group =
@@ -282,7 +281,7 @@ fn a_primary_with_unlogged_writes_is_awaited_for_a_while() {
         for_termination(group, &[].into(), start.after(delay)).map(|trigger| trigger.changes)
     };
     assert_eq!(changes(&group, Duration::ZERO), Some(marking(None)));
-    groups::status_of(&mut group, IAD).problems = vec![SiteProblem::new(code::UNLOGGED_WRITES, &[], "")];
+    groups::status_of(&mut group, IAD).problems = vec![SiteProblem::new(ProblemCode::UnloggedWrites, &[], "")];
     assert_eq!(changes(&group, RETURN_TIMEOUT / 2), None);
     assert_eq!(changes(&group, RETURN_TIMEOUT), Some(marking(None)));
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::restore::deferred;
 use bloodraven_group::view::work::active_reclone;
 use bloodraven_group::{history, primary, standby};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{
-    Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, Reason, RunRef, SiteState, StepState,
+    Fact, Group, GroupStatus, Outcome, Phase, PlannedFailover, ProblemCode, Reason, RunRef, SiteState, StepState,
 };
 
 use super::Invariant;
@@ -408,7 +408,7 @@ impl WorldState {
         let now = self.began.after(self.now);
         let is_in_outage = before.status.emergency.as_ref().is_some_and(|run| run.is_live())
             || before.status.sites.iter().all(|site| {
-                site.state != SiteState::Writable || fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
+                site.state != SiteState::Writable || fitness::has_problem(&site.problems, ProblemCode::CommitsBlocked)
             });
         let is_in_effect = |claim: &ClaimStatus| {
             let ends = claim.since.zip(claim.ttl).map(|(since, ttl)| since.after(ttl.get()));

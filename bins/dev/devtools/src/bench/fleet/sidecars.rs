@@ -92,6 +92,7 @@ impl Responder for Sidecar {
                 needed_key: None,
                 knows_floor: true,
                 server_absent_milliseconds: None,
+                standby: false,
             }),
         }
     }

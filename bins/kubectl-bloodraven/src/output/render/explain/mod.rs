@@ -4,7 +4,7 @@ mod next_steps;
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim;
 use bloodraven_group::view::legacy_block;
 use bloodraven_group::{durability, primary, standby};
@@ -18,7 +18,7 @@ use bloodraven_types::enums::{
 use bloodraven_types::group::{FAILOVER_READY_CONDITION, HELD_CONDITION, READY_CONDITION, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
-use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp, plugin};
+use bloodraven_types::{EmergencyFailover, Group, ProblemCode, SiteState, Timestamp, plugin};
 
 use super::emergency::{cause, loss_rows};
 use super::formatting::{ago, duration_between};
@@ -172,7 +172,7 @@ fn describe_standby(group: &Group) -> Option<Report> {
 fn describe_blocked_primary(group: &Group) -> Option<Report> {
     let primary = primary::published(group).filter(|_| !is_failing_over(group))?;
     let status = fitness::status_of(group, primary).filter(|site| site.state == SiteState::Writable)?;
-    let codes = [code::COMMITS_BLOCKED, code::TOO_MANY_CONNECTIONS];
+    let codes = [ProblemCode::CommitsBlocked, ProblemCode::TooManyConnections];
     let problem = codes
         .iter()
         .find_map(|code| fitness::find_problem(&status.problems, code))?;

@@ -250,7 +250,10 @@ impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
         let site = group.site(&holder.site)?;
         match probe::probe_for_detector(self.ctx, group, site, PROBE_TIMEOUT).await {
             ProbeOutcome::Responded(answer) if answer.is_fenced() && answer.server_uuid == holder.server_uuid => {}
-            ProbeOutcome::Responded(_) | ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
+            ProbeOutcome::Responded(_)
+            | ProbeOutcome::TooManyConnections(_)
+            | ProbeOutcome::Unresponsive(_)
+            | ProbeOutcome::TimedOut(_) => {
                 return None;
             }
         }

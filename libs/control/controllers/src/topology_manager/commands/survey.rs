@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim;
 use bloodraven_health::detection::ProbeOutcome;
 use bloodraven_health::fitness::settings::assess;
@@ -14,7 +14,7 @@ use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandid
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{ConfigDuration, Fact, Group, ProblemCode, SiteRole, SiteState, Timestamp};
 use futures::future::{Either, select};
 
 use super::ackers::find_unlisted_ackers;
@@ -145,7 +145,7 @@ async fn survey_sites<P: Ports, X: Sidecars>(
             add_problem(
                 group,
                 surveyed,
-                SiteProblem::new(durability::UNLISTED_ACKER, &[], message),
+                SiteProblem::new(ProblemCode::UnlistedAcknowledger, &[], message),
             );
         }
         surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
@@ -193,7 +193,7 @@ async fn with_source_shutdown<P: Ports, X: Sidecars>(
         probe::probe_for_detector(ctx, group, source, PROBE_TIMEOUT).await;
         ctx.clock.monotonic() < began + PROBE_TIMEOUT
     });
-    let was_silent = fitness::status_of(group, &source.name).is_some_and(probe::has_timed_out);
+    let was_silent = fitness::status_of(group, &source.name).is_some_and(|status| status.has_timed_out());
     let access = group.into();
     let (mut surveyed, report) = match select(is_running, survey).await {
         Either::Left((true, survey)) => futures::join!(survey, sidecars.status(&access, source)),
@@ -209,7 +209,7 @@ async fn with_source_shutdown<P: Ports, X: Sidecars>(
     let site = surveyed.sites.iter_mut().find(|site| site.site == source.name);
     if let Some((site, shutdown)) = site.zip(shutdown) {
         let message = "it was shut down without a fence";
-        let mut problem = SiteProblem::new(durability::CONFIRMED_BY_SHUTDOWN, &[], message);
+        let mut problem = SiteProblem::new(ProblemCode::ConfirmedByShutdown, &[], message);
         problem.gtid_set = shutdown.last_gtid;
         add_problem(group, site, problem);
     }
@@ -269,7 +269,10 @@ async fn probe_and_consent(
 ) -> (ProbeOutcome, Consent) {
     match select(pin!(look), pin!(consent)).await {
         Either::Left((look @ ProbeOutcome::Responded(_), consent)) => (look, consent.await),
-        Either::Left((look @ (ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_)), _)) => {
+        Either::Left((
+            look @ (ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) | ProbeOutcome::TimedOut(_)),
+            _,
+        )) => {
             let detail = "did not wait for the sidecar because the server is unreachable".to_owned();
             (look, Consent::Missing { detail })
         }
@@ -321,7 +324,7 @@ async fn check_repeated_lease_loss<X: Sidecars>(sidecars: &X, group: &Group, sit
         "its sidecar could not keep the write lease, and is still not ready: {}",
         status.problems.first()?
     );
-    Some(SiteProblem::new(code::LEASE_NOT_KEPT, &[SiteJob::Target], message))
+    Some(SiteProblem::new(ProblemCode::LeaseNotKept, &[SiteJob::Target], message))
 }
 
 #[cfg(test)]

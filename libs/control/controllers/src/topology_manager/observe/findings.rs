@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::AccountProblems;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_health::detection::{ProbeOutcome, SiteDetector};
 use bloodraven_reconcile::replica::ConvergenceResult;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{Group, SiteSpec, Timestamp};
+use bloodraven_types::{Group, ProblemCode, SiteSpec, Timestamp};
 
 pub(super) struct SiteFindings {
     pub(super) detector: SiteDetector,
@@ -55,7 +55,7 @@ impl SiteFindings {
             sidecar_knows_floor: status.and_then(|status| status.sidecar_knows_floor),
             saved_tail: status.and_then(|status| status.saved_tail.clone()),
             had_unfenced_shutdown: status
-                .is_some_and(|status| fitness::has_problem(&status.problems, code::UNFENCED_SHUTDOWN)),
+                .is_some_and(|status| fitness::has_problem(&status.problems, ProblemCode::UnfencedShutdown)),
             inherited: status.cloned(),
             inherits_convergence: true,
         }

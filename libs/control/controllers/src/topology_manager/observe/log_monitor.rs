@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use bloodraven_group::fitness::code::{BINARY_LOGS_AT_RISK as AT_RISK, BINARY_LOGS_UNMANAGED as UNMANAGED};
 use bloodraven_group::{archiver, fitness};
 use bloodraven_reconcile::binary_logs;
 use bloodraven_reconcile::binary_logs::problems::{Reports, SiteReport};
 use bloodraven_types::lease::SidecarStatus;
-use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteState, Timestamp};
 use tokio::sync::watch;
 
 use crate::topology_manager::report::{Report, Reporter};
@@ -58,8 +57,8 @@ impl LogMonitor {
         let has = |code| found.problem.as_ref().is_some_and(|problem| problem.code == code);
         let state = Report::BinaryLogs {
             site: site.as_str(),
-            is_at_risk: has(AT_RISK),
-            is_unmanaged: has(UNMANAGED),
+            is_at_risk: has(ProblemCode::BinaryLogsAtRisk),
+            is_unmanaged: has(ProblemCode::BinaryLogsUnmanaged),
         };
         (self.report)(&group.key, state);
         self.reports

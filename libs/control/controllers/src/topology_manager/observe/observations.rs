@@ -12,7 +12,7 @@ use bloodraven_reconcile::binary_logs::problems as log_problems;
 use bloodraven_reconcile::binary_logs::problems::Reports;
 use bloodraven_reconcile::repair::rejoin;
 use bloodraven_types::data_problems::DataProblems;
-use bloodraven_types::{EventReason, Group, SiteState};
+use bloodraven_types::{EventReason, Group, ProblemCode, SiteState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -160,7 +160,7 @@ impl<P: Ports> ObservationWriter<P> {
                 self.ctx.store.emit_event(group, reason, &message).await;
             }
             let Some(primary) = &update.active_site else { continue };
-            let blocked = fitness::find_problem(&site.problems, fitness::code::COMMITS_BLOCKED)
+            let blocked = fitness::find_problem(&site.problems, ProblemCode::CommitsBlocked)
                 .filter(|_| site.name == primary.as_str());
             if let Some(problem) = blocked
                 .filter(|problem| before.is_none_or(|before| !fitness::has_problem(&before.problems, &problem.code)))

@@ -100,7 +100,7 @@ impl<P: Ports> Site<P> {
             (self.report)(&known.key, Report::Polled { site, took });
             let signal = changes.record(match &look {
                 ProbeOutcome::Responded(observation) => Some(observation),
-                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
+                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) | ProbeOutcome::TimedOut(_) => None,
             });
             if !signal.has_responded && is_semi_sync_target(&known, site) {
                 generation.resume_convergence();

@@ -128,16 +128,12 @@ impl SidecarState {
             match answer {
                 Ok(mut status) => {
                     if standby::is_standby(group) {
-                        match status
-                            .problems
-                            .iter()
-                            .position(|problem| problem == standby::SIDECAR_PROBLEM)
-                        {
-                            Some(expected) => drop(status.problems.remove(expected)),
-                            None => status
+                        if !status.keeps_standby() {
+                            status
                                 .problems
-                                .push("it does not keep the standby read-only; upgrade it".to_owned()),
+                                .push("it does not keep the standby read-only; upgrade it".to_owned());
                         }
+                        status.ignore_standby();
                     }
                     found.push(SiteChange::UnfencedShutdown(status.unfenced_shutdown.is_some()));
                     found.push(SiteChange::SidecarKnowsFloor(status.knows_floor));
@@ -247,6 +243,7 @@ mod tests {
                 needed_key: None,
                 knows_floor: true,
                 server_absent_milliseconds: None,
+                standby: false,
             })
         }
     }

@@ -306,7 +306,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 }
                 findings.probe = Some(look);
             }
-            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
+            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) | ProbeOutcome::TimedOut(_) => {
                 self.fitness.record_failed_probe(name, monotonic);
                 if is_lost {
                     findings.set_convergence(None);

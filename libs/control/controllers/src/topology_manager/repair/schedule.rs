@@ -68,6 +68,7 @@ pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &s
         site: primary,
         enabled: firing,
         disabled,
+        pending: Vec::new(),
     };
     if group.status.event_schedule.as_deref() != Some(&next) {
         write_and_report(ctx, &group, next).await?;

@@ -312,12 +312,7 @@ impl<P: Ports, K: Sidecars> Standby<P, K> {
     /// Whether the site's sidecar takes the group for a standby. `None` if it does not respond.
     async fn knows_of_standby(&self, group: &Group, site: &SiteSpec) -> Option<bool> {
         let status = self.sidecars.status(&group.into(), site).await.ok()?;
-        Some(
-            status
-                .problems
-                .iter()
-                .any(|problem| problem == standby::SIDECAR_PROBLEM),
-        )
+        Some(status.keeps_standby())
     }
 
     /// Changes the status, as long as the group follows the same generation of the same source as `known`.

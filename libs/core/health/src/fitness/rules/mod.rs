@@ -12,7 +12,7 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::{Group, SiteName, SiteRole, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteRole, plugin};
 pub use server::has_writing_init_connect;
 
 /// The settings of the sites that responded.
@@ -65,7 +65,7 @@ pub enum Remedy {
 
 struct Rule {
     /// The code of the problem, and the jobs that it rules out. `None` for tuning, which the status omits.
-    problem: Option<(&'static str, Impact)>,
+    problem: Option<(ProblemCode, Impact)>,
     check: Check,
     remedy: Remedy,
 }
@@ -129,7 +129,7 @@ impl Rule {
             ))
         };
         Some(Violation {
-            problem: self.problem.and_then(problem),
+            problem: self.problem.clone().and_then(problem),
             is_advisory: matches!(
                 self.problem,
                 None | Some((_, Impact::Prevents([]) | Impact::PreventsCandidate([])))

@@ -1,7 +1,7 @@
 //! The table of rules, in the order in which violations are reported.
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::code;
+use bloodraven_types::ProblemCode;
 use bloodraven_types::fitness::SiteJob::{Acknowledger, Donor, Replica, Source, Target};
 
 use super::Check::{Variable, With};
@@ -13,17 +13,20 @@ const LOSES_WRITES: &str = "a power failure can lose acknowledged writes";
 
 pub(super) const RULES: &[Rule] = &[
     Rule {
-        problem: Some((code::UNTIL_CONDITION, Prevents(&[Target, Replica, Acknowledger, Donor]))),
+        problem: Some((
+            ProblemCode::UntilCondition,
+            Prevents(&[Target, Replica, Acknowledger, Donor]),
+        )),
         check: With(|server| channels::find_until_condition(&server.settings.channels)),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::REPLICATION_FILTER, IncompleteReplica)),
+        problem: Some((ProblemCode::ReplicationFilter, IncompleteReplica)),
         check: With(channels::check_filters),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::APPLIER_SKIPS_CHANGES, IncompleteReplica)),
+        problem: Some((ProblemCode::ApplierSkipsChanges, IncompleteReplica)),
         check: Variable(
             "replica_skip_errors",
             |value| !matches!(value, "OFF" | ""),
@@ -33,12 +36,12 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::APPLIER_SKIPS_CHANGES, IncompleteReplica)),
+        problem: Some((ProblemCode::ApplierSkipsChanges, IncompleteReplica)),
         check: Variable("replica_exec_mode", |value| value != "STRICT", "STRICT", SKIPS),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::APPLIER_SKIPS_CHANGES, IncompleteReplica)),
+        problem: Some((ProblemCode::ApplierSkipsChanges, IncompleteReplica)),
         check: Variable(
             "replica_type_conversions",
             |value| value.contains("ALL_LOSSY"),
@@ -48,17 +51,17 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::APPLIER_SKIPS_CHANGES, IncompleteReplica)),
+        problem: Some((ProblemCode::ApplierSkipsChanges, IncompleteReplica)),
         check: Variable("sql_replica_skip_counter", |value| value != "0", "0", SKIPS),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::BINLOG_FILTER, UnreliableSource)),
+        problem: Some((ProblemCode::BinlogFilter, UnreliableSource)),
         check: With(server::check_binlog_filters),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::BINLOG_UNUSABLE, UnreliableSource)),
+        problem: Some((ProblemCode::BinlogUnusable, UnreliableSource)),
         check: Variable(
             "log_bin",
             |value| value != "ON",
@@ -68,7 +71,7 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::OptionFile("log_bin"),
     },
     Rule {
-        problem: Some((code::BINLOG_UNUSABLE, UnreliableSource)),
+        problem: Some((ProblemCode::BinlogUnusable, UnreliableSource)),
         check: Variable(
             "log_replica_updates",
             |value| value != "ON",
@@ -78,7 +81,7 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::OptionFile("log_replica_updates = ON"),
     },
     Rule {
-        problem: Some((code::BINLOG_UNUSABLE, UnreliableSource)),
+        problem: Some((ProblemCode::BinlogUnusable, UnreliableSource)),
         check: Variable(
             "binlog_format",
             |value| value != "ROW",
@@ -88,7 +91,7 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::Persist("binlog_format", "ROW"),
     },
     Rule {
-        problem: Some((code::BINLOG_UNUSABLE, UnreliableSource)),
+        problem: Some((ProblemCode::BinlogUnusable, UnreliableSource)),
         check: Variable(
             "binlog_error_action",
             |value| value != "ABORT_SERVER",
@@ -98,62 +101,62 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::Persist("binlog_error_action", "ABORT_SERVER"),
     },
     Rule {
-        problem: Some((code::COMMITS_BLOCKED, Prevents(&[Target, Replica]))),
+        problem: Some((ProblemCode::CommitsBlocked, Prevents(&[Target, Replica]))),
         check: Variable("transaction_read_only", |value| value != "OFF", "OFF", "writes fail"),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::COMMITS_BLOCKED, Prevents(&[Target, Replica]))),
+        problem: Some((ProblemCode::CommitsBlocked, Prevents(&[Target, Replica]))),
         check: Variable("innodb_read_only", |value| value != "OFF", "OFF", "writes fail"),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::COMMITS_BLOCKED, Prevents(&[Target, Replica]))),
+        problem: Some((ProblemCode::CommitsBlocked, Prevents(&[Target, Replica]))),
         check: Variable("innodb_force_recovery", |value| value != "0", "0", "writes fail"),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::CANNOT_DECRYPT, Prevents(&[Target, Acknowledger, Donor]))),
+        problem: Some((ProblemCode::CannotDecrypt, Prevents(&[Target, Acknowledger, Donor]))),
         check: With(server::check_keyring),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::UNSUPPORTED_CHANNEL, Prevents(&[Replica]))),
+        problem: Some((ProblemCode::UnsupportedChannel, Prevents(&[Replica]))),
         check: With(|server| channels::find_named(&server.settings.channels)),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::UNSUPPORTED_CHANNEL, Prevents(&[Source]))),
+        problem: Some((ProblemCode::UnsupportedChannel, Prevents(&[Source]))),
         check: With(channels::check_external_source),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::UNSUPPORTED_CHANNEL, Prevents(&[Target]))),
+        problem: Some((ProblemCode::UnsupportedChannel, Prevents(&[Target]))),
         check: With(channels::check_auto_position),
         remedy: Remedy::AutoPosition,
     },
     Rule {
-        problem: Some((code::UNUSABLE_CREDENTIALS, Prevents(&[Replica]))),
+        problem: Some((ProblemCode::UnusableCredentials, Prevents(&[Replica]))),
         check: With(channels::check_credentials),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::UNUSABLE_CREDENTIALS, PreventsCandidate(&[]))),
+        problem: Some((ProblemCode::UnusableCredentials, PreventsCandidate(&[]))),
         check: With(server::check_replication_login),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::SETTINGS_CONFLICT, Prevents(&[Target, Replica]))),
+        problem: Some((ProblemCode::SettingsConflict, Prevents(&[Target, Replica]))),
         check: With(server::check_server_id),
         remedy: Remedy::NewServerId,
     },
     Rule {
-        problem: Some((code::SETTINGS_CONFLICT, Prevents(&[Target, Replica]))),
+        problem: Some((ProblemCode::SettingsConflict, Prevents(&[Target, Replica]))),
         check: With(server::check_table_name_case),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::SEMI_SYNC_PLUGIN_MISSING, PreventsCandidate(&[Target]))),
+        problem: Some((ProblemCode::SemiSyncPluginMissing, PreventsCandidate(&[Target]))),
         check: With(|server| {
             server::check_semi_sync_plugin(server, "source", "master").filter(|_| durability::floor(server.group) > 0)
         }),
@@ -161,44 +164,44 @@ pub(super) const RULES: &[Rule] = &[
     },
     // Without a floor, a primary that runs alone is better than none.
     Rule {
-        problem: Some((code::SEMI_SYNC_PLUGIN_MISSING, PreventsCandidate(&[]))),
+        problem: Some((ProblemCode::SemiSyncPluginMissing, PreventsCandidate(&[]))),
         check: With(|server| {
             server::check_semi_sync_plugin(server, "source", "master").filter(|_| durability::floor(server.group) == 0)
         }),
         remedy: Remedy::InstallSemiSync("source", "master"),
     },
     Rule {
-        problem: Some((code::SEMI_SYNC_PLUGIN_MISSING, Prevents(&[Acknowledger]))),
+        problem: Some((ProblemCode::SemiSyncPluginMissing, Prevents(&[Acknowledger]))),
         check: With(|server| server::check_semi_sync_plugin(server, "replica", "slave")),
         remedy: Remedy::InstallSemiSync("replica", "slave"),
     },
     Rule {
-        problem: Some((code::GUARD_NOT_RUNNING, PreventsCandidate(&[Target]))),
+        problem: Some((ProblemCode::GuardNotRunning, PreventsCandidate(&[Target]))),
         check: With(server::check_guard_event),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::GUARD_NOT_RUNNING, PreventsCandidate(&[Target]))),
+        problem: Some((ProblemCode::GuardNotRunning, PreventsCandidate(&[Target]))),
         check: With(server::check_scheduler_disabled),
         remedy: Remedy::OptionFile("event_scheduler = ON"),
     },
     Rule {
-        problem: Some((code::EVENT_SCHEDULER_OFF, PreventsCandidate(&[Target]))),
+        problem: Some((ProblemCode::EventSchedulerOff, PreventsCandidate(&[Target]))),
         check: With(server::check_scheduler_off),
         remedy: Remedy::StartScheduler,
     },
     Rule {
-        problem: Some((code::CHANNEL_OPTIONS_MISSING, PreventsCandidate(&[]))),
+        problem: Some((ProblemCode::ChannelOptionsMissing, PreventsCandidate(&[]))),
         check: With(channels::check_options),
         remedy: Remedy::Manual,
     },
     Rule {
-        problem: Some((code::NOT_CRASH_SAFE, Prevents(&[]))),
+        problem: Some((ProblemCode::NotCrashSafe, Prevents(&[]))),
         check: Variable("sync_binlog", |value| value != "1", "1", LOSES_WRITES),
         remedy: Remedy::Persist("sync_binlog", "1"),
     },
     Rule {
-        problem: Some((code::NOT_CRASH_SAFE, Prevents(&[]))),
+        problem: Some((ProblemCode::NotCrashSafe, Prevents(&[]))),
         check: Variable(
             "innodb_flush_log_at_trx_commit",
             |value| value != "1",

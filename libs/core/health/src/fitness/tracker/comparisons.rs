@@ -1,6 +1,6 @@
 //! The problems that only a comparison of a replica with its primary reveals.
 
-use bloodraven_group::fitness::{code, skips_changes};
+use bloodraven_group::fitness::skips_changes;
 use bloodraven_group::lineage::{Defect, History, SiteData, Standing};
 use bloodraven_group::view::{recorded, work};
 use bloodraven_group::{restore, site_data};
@@ -10,7 +10,7 @@ use bloodraven_types::fitness::SiteJob::{Acknowledger, Donor, Replica, Target};
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::observation::Channel;
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, Timestamp, plugin};
+use bloodraven_types::{Group, HolderIdentity, ProblemCode, ServerUuid, SiteName, Timestamp, plugin};
 
 use super::{Sample, Site, Tracker, was_recloned};
 use crate::fitness::memory::Subject;
@@ -37,7 +37,11 @@ impl Site {
                 plugin!(group.key, "reclone", name, "--cold")
             ),
         };
-        let problem = SiteProblem::new(code::NOT_RESTORED, &[Target, Replica, Acknowledger, Donor], message);
+        let problem = SiteProblem::new(
+            ProblemCode::NotRestored,
+            &[Target, Replica, Acknowledger, Donor],
+            message,
+        );
         Some(problem.first_seen(restore.start_time))
     }
 }

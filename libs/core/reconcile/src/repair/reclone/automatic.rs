@@ -14,7 +14,9 @@ use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp, plugin};
+use bloodraven_types::{
+    Group, ProblemCode, Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp, plugin,
+};
 
 use super::donors::full_copy;
 use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluate_request, gtid_prefix};
@@ -40,7 +42,7 @@ enum Obstacle {
     #[error("its tail is not saved: {0}")]
     CannotSave(String),
     #[error("it may have other rows that the primary lacks ({0})")]
-    OtherRows(String),
+    OtherRows(ProblemCode),
     #[error(
         "it may have the only copy of data that predates replication, since the primary's tables were not compared with it"
     )]
@@ -119,7 +121,7 @@ fn is_needed_for_commits(group: &Group, site: &SiteName, now: Timestamp) -> bool
     let others = others.filter_map(|other| fitness::status_of(group, &other.name));
     let stalls = others
         .clone()
-        .filter_map(|status| fitness::find_problem(&status.problems, fitness::code::COMMITS_BLOCKED)?.since);
+        .filter_map(|status| fitness::find_problem(&status.problems, ProblemCode::CommitsBlocked)?.since);
     let usable = others.filter(|status| {
         status.state != SiteState::Unreachable && has_transactions(status) && durability::can_replicate(status)
     });
@@ -309,14 +311,14 @@ fn check_disposable(group: &Group, site: &SiteName, errant: &GtidSet) -> Result<
         }
     }
     let suggests_other_rows = |problem: &SiteProblem| {
-        ![fitness::code::SERVER_REPLACED, fitness::code::DISCARDED_TRANSACTIONS].contains(&problem.code.as_str())
+        ![ProblemCode::ServerReplaced, ProblemCode::DiscardedTransactions].contains(&problem.code)
             && (fitness::can_be_accepted(problem) || fitness::skips_changes(problem))
     };
     let mut problems = fitness::recorded_problems(group, site).into_iter();
     // Without a set, the errant transactions do not include those that this problem is about.
     if let Some(problem) = problems.find(|problem| {
         suggests_other_rows(problem)
-            || (problem.code == fitness::code::DISCARDED_TRANSACTIONS && problem.gtid_set.is_none())
+            || (problem.code == ProblemCode::DiscardedTransactions && problem.gtid_set.is_none())
     }) {
         return Err(Obstacle::OtherRows(problem.code));
     }

@@ -2,14 +2,14 @@
 
 use std::cmp::Reverse;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::lineage::{History, SiteData};
 use bloodraven_group::probe_results::{ProbeResults, observation_of};
 use bloodraven_group::{durability, primary};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{FullCopy, SiteJob};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
+use bloodraven_types::{Group, HolderIdentity, ProblemCode, ServerUuid, SiteName};
 
 pub(super) fn full_copy(group: &Group, site: &SiteName) -> Option<FullCopy> {
     fitness::status_of(group, site)?.full_copy
@@ -21,7 +21,7 @@ pub fn may_donate(group: &Group, replica: &SiteName) -> bool {
     let hides_changes = |primary| {
         let problems = fitness::recorded_problems(group, primary);
         problems.iter().any(|problem| {
-            problem.code == code::UNLOGGED_WRITES
+            problem.code == ProblemCode::UnloggedWrites
                 || (problem.prevents(SiteJob::Source) && problem.prevents(SiteJob::Donor))
         })
     };
@@ -49,7 +49,7 @@ pub(super) fn rank(
         *site != recipient && may_donate(group, site) && answer.is_some_and(|answer| is_donor(answer, &history))
     });
     let can_commit =
-        |site: &&SiteName| !fitness::has_problem(&fitness::recorded_problems(group, site), code::COMMITS_BLOCKED);
+        |site: &&SiteName| !fitness::has_problem(&fitness::recorded_problems(group, site), ProblemCode::CommitsBlocked);
     let mut donors: Vec<SiteName> = replicas
         .chain(group.status.active_site.iter().filter(can_commit))
         .cloned()
@@ -75,7 +75,10 @@ pub(super) fn describe_blocked_donor(group: &Group, primary: &SiteName, recipien
             durability::waiver_advice(group)
         ));
     }
-    let stall = fitness::find_problem(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
+    let stall = fitness::find_problem(
+        &fitness::status_of(group, primary)?.problems,
+        ProblemCode::CommitsBlocked,
+    )?;
     (!has_other_donor).then(|| {
         format!(
             "\"{primary}\" is the only donor, and a clone would wait for it: {}",

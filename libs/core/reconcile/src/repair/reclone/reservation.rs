@@ -7,14 +7,14 @@
 //! The recipient is first marked as having no data. [Tombstones](crate::lineage::tombstones) show which other sites have the
 //! discarded transactions.
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::lineage::tombstones::with_tombstone_in;
 use bloodraven_group::probe_results::{ProbeResults, observation_of};
 use bloodraven_group::{gtids, site_data, standby};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::sql::GTID_TAG_PRIVILEGE;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::{Group, ProblemCode, ServerUuid, SiteName};
 
 use super::DataLoss;
 
@@ -48,7 +48,12 @@ impl Reservation {
         let gtids = held.only_from(server.as_uuid()).subtract(primary);
         // The long history of a server that came from elsewhere was never the group's, and a reset voids every position.
         let is_foreign = gtids.count() > MAX_GTIDS && primary.only_from(server.as_uuid()).is_empty();
-        if is_foreign || fitness::has_problem(&fitness::recorded_problems(group, site), code::SOURCE_HISTORY_SHRANK) {
+        if is_foreign
+            || fitness::has_problem(
+                &fitness::recorded_problems(group, site),
+                ProblemCode::SourceHistoryShrank,
+            )
+        {
             return Self::default();
         }
         let is_attached_holder = |other: &&SiteName| {

@@ -4,15 +4,15 @@
 //! that is empty or has just been cloned cannot show what it has acknowledged.
 
 use bloodraven_group::durability::{self, AckDuty, spare_ackers};
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::view::points_to;
 use bloodraven_group::{primary, restore};
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::Timestamp;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::observation::{Channel, SemiSyncReplica};
+use bloodraven_types::{ProblemCode, Timestamp};
 
 use super::rules::{can_do_without, list, may_help_under_claim, missing_plugin_message, receives_from};
 use crate::repair::reclone;
@@ -225,7 +225,7 @@ fn is_idle(desired: &Desired<'_>, evidence: &Evidence, replica: SemiSyncReplica)
     let is_needed = source.is_none_or(|source| source.clients < group.spec.semi_sync.wait_count.into())
         || fitness::has_problem(
             &fitness::recorded_problems(group, &desired.source.name),
-            code::COMMITS_BLOCKED,
+            ProblemCode::CommitsBlocked,
         );
     Ok(!is_needed && !server.is_receiving())
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bloodraven_group::durability::{self, AckDuty};
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::observation::{SemiSync, SemiSyncSource};
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName, Timestamp, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteName, Timestamp, plugin};
 
 use super::lower::{self, Lowering};
 use super::rules::{can_do_without, is_unreachable, list, members, missing_plugin_message, receives_from, waits_for};
@@ -231,7 +231,7 @@ fn find_releasing_gtid(
     let is_comparable = |site: &SiteName| {
         !fitness::has_problem(
             &fitness::recorded_problems(desired.group, site),
-            code::SOURCE_HISTORY_SHRANK,
+            ProblemCode::SourceHistoryShrank,
         )
     };
     let members = members(desired, evidence, &GtidSet::new(), is_comparable)?

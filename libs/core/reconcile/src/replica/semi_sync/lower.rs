@@ -10,14 +10,14 @@
 use std::time::Duration;
 
 use bloodraven_group::durability;
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::view::work::is_terminating;
 use bloodraven_gtid::GtidSet;
 use bloodraven_health::fitness::stall;
 use bloodraven_types::group::AcknowledgementStall;
 use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::observation::SemiSyncSource;
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::{Group, ProblemCode, SiteName, Timestamp};
 
 use super::commits::{Commits, Stage, describe_shortfall};
 use super::rules::{acknowledges, members, waits_for};
@@ -117,7 +117,11 @@ fn lock(source: SemiSyncSource, count: u32, is_stall: bool) -> Decision<Commits>
 }
 
 fn stalled_since(group: &Group, primary: &SiteName) -> Option<Timestamp> {
-    fitness::find_problem(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?.since
+    fitness::find_problem(
+        &fitness::status_of(group, primary)?.problems,
+        ProblemCode::CommitsBlocked,
+    )?
+    .since
 }
 
 /// The highest count with which commits can be expected to succeed soon.

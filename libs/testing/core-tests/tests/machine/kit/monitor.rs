@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_group::fitness;
 use bloodraven_health::fitness::{Inspection, Tracker};
-use bloodraven_types::Group;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
+use bloodraven_types::{Group, ProblemCode};
 
 use super::{IAD, at, groups, gtids, servers, site};
 
@@ -63,7 +63,7 @@ impl Monitor {
         self.poll(name, count, ServerSettings::default(), None);
     }
 
-    pub(crate) fn problem_codes(&self, name: &str) -> Vec<String> {
+    pub(crate) fn problem_codes(&self, name: &str) -> Vec<ProblemCode> {
         let problems = fitness::recorded_problems(&self.group, &site(name));
         problems.into_iter().map(|problem| problem.code).collect()
     }

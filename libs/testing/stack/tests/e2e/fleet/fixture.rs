@@ -118,7 +118,7 @@ pub(crate) async fn wait_for_site(
 
 pub(crate) async fn wait_for_problem(stack: &Stack, site: &str, code: &str) -> TestResult {
     wait_for_site(stack, site, code, |status| {
-        status.problems.iter().any(|problem| problem.code == code)
+        status.problems.iter().any(|problem| problem.code.as_str() == code)
     })
     .await
 }

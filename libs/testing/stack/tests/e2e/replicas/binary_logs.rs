@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use bloodraven_group::fitness::code::BINARY_LOGS_UNMANAGED as UNMANAGED;
 use bloodraven_gtid::GtidSet;
 use bloodraven_stack::Stack;
 use bloodraven_types::SiteState;
@@ -48,7 +47,7 @@ impl Scenario {
         }
         stack.start_components().await?;
         prepare(&stack).await?;
-        wait_for_problem(&stack, ORD, UNMANAGED).await?;
+        wait_for_problem(&stack, ORD, "BinaryLogsUnmanaged").await?;
         let sidecar = &stack.lab().credentials().fence.user;
         let setup = format!(
             "GRANT {} ON *.* TO '{sidecar}'; GRANT SELECT ON performance_schema.* TO '{sidecar}'; GRANT {KILL_ROLE} TO '{sidecar}'; \

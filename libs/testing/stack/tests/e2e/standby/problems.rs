@@ -143,7 +143,11 @@ async fn apply_without_source(source: &OutsideServer, stack: &Stack) -> TestResu
         .kubectl(["replace", "--force", "--filename", &file.to_string_lossy()])
         .await?;
     let is_held = |group: &Group| {
-        let is_marked = |site: &SiteStatus| site.problems.iter().any(|problem| problem.code == "WasStandby");
+        let is_marked = |site: &SiteStatus| {
+            site.problems
+                .iter()
+                .any(|problem| problem.code.as_str() == "WasStandby")
+        };
         let run = group.status.emergency.as_ref();
         run.is_some_and(|run| run.wait_reason.is_some()) && group.status.sites.iter().all(is_marked)
     };

@@ -211,7 +211,7 @@ impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
             match look {
                 ProbeOutcome::Responded(answer) if answer.serves_writes() => _ = writable.get_or_insert(site),
                 ProbeOutcome::Responded(_) | ProbeOutcome::TooManyConnections(_) => {}
-                ProbeOutcome::Unresponsive(_) => self.unresponsive.push(site.clone()),
+                ProbeOutcome::Unresponsive(_) | ProbeOutcome::TimedOut(_) => self.unresponsive.push(site.clone()),
             }
         }
         writable.cloned()

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, SiteName, SiteState};
+use bloodraven_types::{Group, ProblemCode, SiteName, SiteState};
 
 use crate::topology_manager::observe::findings::SiteFindings;
 
 /// The problems that are found only after they have lasted, and for how long at most.
-const LASTING_PROBLEMS: [(&str, Duration); 2] = [
-    (code::COMMITS_BLOCKED, Duration::from_secs(2)),
-    (code::RECEIVER_STALLED, Duration::from_secs(10)),
+const LASTING_PROBLEMS: [(ProblemCode, Duration); 2] = [
+    (ProblemCode::CommitsBlocked, Duration::from_secs(2)),
+    (ProblemCode::ReceiverStalled, Duration::from_secs(10)),
 ];
 /// The probes that it takes, in addition, to notice the beginning and the end of such a time.
 const DETECTION_PROBES: u32 = 3;
@@ -61,10 +61,10 @@ impl Inherited {
         };
         let allowance = group.spec.poll_interval.get() * DETECTION_PROBES;
         for (code, threshold) in LASTING_PROBLEMS {
-            if now < self.since + threshold + allowance && !fitness::has_problem(&status.problems, code) {
+            if now < self.since + threshold + allowance && !fitness::has_problem(&status.problems, &code) {
                 status
                     .problems
-                    .extend(fitness::find_problem(&known.problems, code).cloned());
+                    .extend(fitness::find_problem(&known.problems, &code).cloned());
             }
         }
     }

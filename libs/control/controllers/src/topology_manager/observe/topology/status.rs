@@ -1,7 +1,7 @@
 //! Builds a group's metrics and `status.sites` from what its tasks have observed.
 
 use bloodraven_failover::emergency::forecast::{self, Evidence};
-use bloodraven_group::fitness::{self, code};
+use bloodraven_group::fitness::{self};
 use bloodraven_group::ownership::claim;
 use bloodraven_group::standby::{self, after_cutover};
 use bloodraven_group::view::{recorded, work};
@@ -15,7 +15,7 @@ use bloodraven_reconcile::repair::{reclone, rejoin};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState};
+use bloodraven_types::{EmergencyFailover, Group, Phase, ProblemCode, SiteName, SiteState};
 
 use super::Topology;
 use crate::common::presence::Availability;
@@ -74,7 +74,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         (self.report)(&group.key, Report::UnlimitedLoss(durability::has_unlimited_loss(group)));
         let now = self.ctx.clock.monotonic();
         let can_commit = |site: &SiteStatus| {
-            site.state == SiteState::Writable && !fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
+            site.state == SiteState::Writable && !fitness::has_problem(&site.problems, ProblemCode::CommitsBlocked)
         };
         // A standby is not meant to.
         self.can_commit = update.sites.iter().any(can_commit) || standby::is_standby(group);
@@ -155,7 +155,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                     .add_stalls(group, &mut status, findings, self.ctx.clock.monotonic());
                 if status.state == SiteState::Writable && status.message.is_none() {
                     let about_guard = |problem: &&SiteProblem| {
-                        [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF].contains(&problem.code.as_str())
+                        [ProblemCode::GuardNotRunning, ProblemCode::EventSchedulerOff].contains(&problem.code)
                     };
                     status.message = status
                         .problems
@@ -175,7 +175,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                     let message = tail::Doubt::ShutDown.to_string();
                     status
                         .problems
-                        .push(SiteProblem::new(code::UNFENCED_SHUTDOWN, &[], message));
+                        .push(SiteProblem::new(ProblemCode::UnfencedShutdown, &[], message));
                 }
                 Some(status)
             })
