@@ -9,6 +9,30 @@
 //!
 //! The journal is a sequence of entries that are never changed. A server reuses the GTIDs of discarded transactions, so
 //! a GTID identifies a transaction only together with its section.
+//!
+//! # Why GTIDs are not enough
+//!
+//! The archiver may receive a transaction that the group then loses, and a restore discards transactions on purpose. Replaying
+//! everything that was ever archived would produce a database that never existed. Deleting the discarded transactions would make a
+//! restore impossible to undo. So nothing is changed, and the journal records where the history forks:
+//!
+//! - A *section* begins with each promotion. It names its parent entry, and which of the earlier transactions were kept.
+//! - A *timeline* begins with each restore. Its first section has the entry at which the restore ended as its parent.
+//!
+//! ```text
+//! entry 4    iad:31-41 is archived. iad fails, and pdx is promoted with iad:1-40
+//! entry 5    begins a section with the parent 4, which keeps iad:1-40
+//! entry 6    pdx:1-20
+//! entry 7    pdx:21-30, where pdx:21 drops a table by mistake
+//! entry 9    a restore to the moment before pdx:21 begins timeline 2, with the parent 6
+//! ```
+//!
+//! A plan follows the parents back from its goal, and leaves out what a section on that path has not kept. A restore to entry 10
+//! replays neither `iad:41` nor `pdx:21`, and cannot begin with a backup that contains either. One to the time of entry 8 still follows
+//! timeline 1, which undoes the first restore.
+//!
+//! If the status no longer lists every promotion since the last entry, nobody knows what was kept. The section then begins with a
+//! break, which no plan crosses.
 
 mod automatic;
 mod format;

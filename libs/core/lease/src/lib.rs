@@ -40,6 +40,22 @@
 //! The target is made writable only after r (or o) + D + margin, and after that promise has expired. `tests/lease`
 //! tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
 //! restart, and whose links fail in either direction.
+//!
+//! # Example
+//!
+//! With D = 4 s, the network cuts the primary `iad` off from the API server and from `pdx`.
+//!
+//! ```text
+//! 0.0 s  iad's sidecar sends a renewal, which is accepted. It may keep its server writable until 4.0 s
+//! 0.1 s  the partition begins. Later renewals fail, and so do the requests for a promise from pdx
+//! 1.0 s  the topology manager reads that version, which no renewal replaces
+//! 3.0 s  the topology manager revokes exactly that version, and pdx's sidecar consents: it promises nothing more to iad
+//! < 4 s  iad's sidecar fences its server. If the sidecar is dead, the guard in mysqld does
+//! > 5 s  D and the margin have passed since the read at 1.0 s. The promoter grants the lease to pdx, and makes it writable
+//! ```
+//!
+//! Nobody had to reach `iad`, and no two clocks were compared: each side measures a duration on its own. If only the API server
+//! had been unreachable, `pdx` would have kept promising, and `iad` would have stayed writable.
 
 pub mod change;
 pub mod holder;

@@ -1,5 +1,29 @@
 //! Fences the source: verifies its identity and that it is writable, waits for its proxies, sets `super_read_only=ON`,
 //! reads the setting back, captures the GTID set, and confirms that every peer is read-only.
+//!
+//! # Why a planned failover loses nothing
+//!
+//! The failover needs one GTID set that contains every transaction that the source will ever commit. `super_read_only` provides it:
+//! the statement waits for the commits in progress, and later ones fail, also those of administrators. The set that is read back
+//! afterwards is the fenced set, and the target is promoted only if it has exactly that.
+//!
+//! ```text
+//! client 1   COMMIT (iad:41) is in progress
+//! fencer     SET GLOBAL super_read_only = ON waits for it
+//! client 1   is told that it has succeeded
+//! fencer     reads back read-only and iad:1-41, and sees that no other site is writable
+//! client 2   COMMIT of an open transaction fails with error 1290, so nobody counts on it
+//! ```
+//!
+//! Each further step closes one hole in that argument:
+//!
+//! - The response to the statement can be lost, and the server can have been replaced. Only the read-back counts, and only with the
+//!   `server_uuid` that admission saw.
+//! - A prepared XA transaction can commit on a read-only server. The set is read again once none is left.
+//! - Another writable site would have transactions outside the set, so every peer is probed after the fence.
+//! - An administrator can lift the fence. The gate reads the source once more, just before the target becomes writable.
+//!
+//! A rollback may undo only the run's own fence. A source that someone else has made read-only therefore ends the run.
 
 use std::time::Duration;
 

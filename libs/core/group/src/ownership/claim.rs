@@ -1,4 +1,30 @@
 //! Derives the claim and the automation hold from the object, to determine who may change roles now (PF-CLM-01).
+//!
+//! # Why there is a claim
+//!
+//! Planned failovers, emergency failovers, repairs and tools such as `seed` all change the roles of servers, from different
+//! processes. Each is safe on its own, but a repair that makes a read-only primary writable would undo a failover's fence. So at
+//! most one of them holds the claim. It is part of the group's object, and [taken](crate::claimant) by a write that is conditional
+//! on the resource version: of two contenders, one gets a conflict. Its epoch tells one tenure from the next.
+//!
+//! # Why reading it is not enough
+//!
+//! A process can be paused between reading the claim and sending a statement, and MySQL knows nothing about epochs. The role
+//! lock on the server closes that gap. A component first takes the lock, then reads the group uncached and calls [`check_claimed`],
+//! and sends its statements in the session that holds the lock. Whoever takes the lock next kills that session.
+//!
+//! ```text
+//! promoter A   takes the role lock on pdx, reads the claim (run 7), and freezes
+//! the run      ends without an answer, and the claim passes to someone else
+//! component B  kills A's session, takes the role lock, reads the claim, and sees that pdx is still read-only
+//! promoter A   resumes, and its statement fails on the closed connection
+//! promoter A   takes the lock again, reads the claim, and gets NotLive
+//! ```
+//!
+//! Had A read the claim before it took the lock, its second attempt could have succeeded on the old answer. The type `Locked` in
+//! `bloodraven-ports` therefore offers the statements only after both steps, in this order.
+//!
+//! The claim only orders Bloodraven's own changes. It does not stop an unreachable primary; the write lease does.
 
 use std::fmt;
 

@@ -5,6 +5,24 @@
 //!
 //! Replicas and other readers may have received the tail. The server therefore gets a new UUID with the cut, and the tail's GTIDs
 //! are never assigned again.
+//!
+//! # Example
+//!
+//! ```text
+//! iad commits iad:1-40. It writes iad:41 to its binary log, waits for an acknowledgement, and crashes
+//! the failover hears from enough acknowledgers. None has iad:41, so its client was never told of a success. pdx is promoted
+//! iad's pod restarts. Before mysqld starts, rewind.sh asks the sidecar, which calls decide_start
+//! the sidecar saves iad:41. The script writes the new UUID, and then truncates the log after iad:40
+//! crash recovery does not find iad:41 in the log, and rolls it back. iad has a prefix of pdx's history, and replicates
+//! ```
+//!
+//! The decision must precede the start, because recovery would commit `iad:41`, and only a reclone could then remove it. That is why a
+//! former primary [waits](StartDecision::Wait) while a failover may still replace it. It does not wait if none can, because it may
+//! be the only possible writer.
+//!
+//! The two mistakes are not equally bad. Starting unchanged costs a reclone at worst, whereas a wrong cut loses an acknowledged
+//! write. So the cut needs a [proof](bloodraven_group::tail::prove_unacknowledged), and every doubt or timeout starts the server
+//! unchanged.
 
 use bloodraven_group::tail::replacement_of;
 use bloodraven_group::{fitness, primary, restore, site_data, standby};
@@ -34,7 +52,7 @@ pub enum StartDecision {
     Wait,
     /// Start the server unchanged, for this reason.
     Unchanged(&'static str),
-    /// Cut the tail, if it was [never acknowledged](super::tail::prove_unacknowledged).
+    /// Cut the tail, if it was [never acknowledged](bloodraven_group::tail::prove_unacknowledged).
     Rewind(Fork),
 }
 

@@ -3,6 +3,27 @@
 //! The proof is a live read of a source to which [nobody can write](super::writers), and which has no transaction that the head
 //! lacks. It is repeated once the head has been detached. A source that is itself a group would make its primary writable
 //! again, so it must have become a standby first, which the request states.
+//!
+//! # Example
+//!
+//! Bloodraven does not control the source, so it cannot fence it, or make it hold a lease. It can only observe that writes have stopped.
+//!
+//! ```text
+//! the administrator   requests the cutover, and sets read_only on the source
+//! judge               finds an account that ignores read_only: AwaitSource, with the statement that removes its privilege
+//! the administrator   runs that, or sets super_read_only
+//! judge               reads the source at src:1-900, and the head at src:1-897: CatchUp
+//! judge               finds both at src:1-900: Proceed
+//! topology manager    takes the claim and the role lock, detaches the head, and calls judge again
+//! topology manager    marks the group as cut over, and makes the head writable
+//! ```
+//!
+//! The head is read before the source. In the other order, transactions that it received in between would look like errant
+//! ones, which the source lacks. The second judgement covers the time until the head was detached. If it fails, the
+//! head is attached again, and nothing is lost.
+//!
+//! No proof covers the future: a restart can make the source writable again. The group therefore
+//! [watches its former source](super::former_source), and reports each later write.
 
 use std::time::Duration;
 
@@ -13,7 +34,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::source::{Cutover, CutoverRequest, CutoverState, SourceState};
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName, Timestamp, plugin};
+use bloodraven_types::{Group, ProblemCode, SiteName, Timestamp, plugin};
 
 use super::source::{Finding, SourceView};
 use super::writers;
@@ -296,6 +317,5 @@ pub fn find_refusal(group: &Group, site: &SiteName) -> Option<String> {
         ));
     }
     let problems = fitness::recorded_problems(group, site);
-    fitness::find_problem(&problems, fitness::code::WAS_STANDBY)
-        .map(|problem| format!("\"{site}\": {}", problem.message))
+    fitness::find_problem(&problems, ProblemCode::WasStandby).map(|problem| format!("\"{site}\": {}", problem.message))
 }
