@@ -697,6 +697,10 @@ spec:
           status:
             description: The observed state of the group.
             properties:
+              acknowledgedHold:
+                description: The planned failover whose automation hold was last acknowledged.
+                format: uuid
+                type: string
               activeSite:
                 description: >-
                   The only promotable site that is writable. Absent when there is none, or more
@@ -1556,6 +1560,11 @@ spec:
                             The transactions that any probe in this failover found received but not applied, excluding those seen applied
                             since. A server restart loses exactly these. Absent until the receiver is seen to have heard from a source.
                           type: string
+                        unfencedShutdown:
+                          description: >-
+                            Whether this former primary was shut down without a fence, and may have
+                            confirmed commits that no other site has.
+                          type: boolean
                       required:
                       - name
                       type: object
@@ -1721,6 +1730,9 @@ spec:
                       intentTime:
                         description: When the intent was recorded.
                         format: date-time
+                        type: string
+                      labelError:
+                        description: Why the role labels could not be updated. The publisher keeps trying.
                         type: string
                       semiSyncGeneration:
                         description: "`status.semiSync.generation` when the intent was recorded. `waitCount` holds only while that is unchanged."
@@ -1964,6 +1976,11 @@ spec:
                     type: array
                   enabled:
                     description: The enabled events, as `schema.event`.
+                    items:
+                      type: string
+                    type: array
+                  pending:
+                    description: Events that the topology manager has yet to enable on this primary.
                     items:
                       type: string
                     type: array
@@ -2409,6 +2426,9 @@ spec:
                         type: string
                       intentTime:
                         description: When the intent was recorded.
+                        type: string
+                      labelError:
+                        description: Why the role labels could not be updated. The publisher keeps trying.
                         type: string
                       semiSyncGeneration:
                         description: "`status.semiSync.generation` when the intent was recorded. `waitCount` holds only while that is unchanged."
@@ -3072,6 +3092,9 @@ spec:
                     name:
                       description: The site's name.
                       type: string
+                    probeTimedOut:
+                      description: Whether the last probe got no response at all, not even a refusal.
+                      type: boolean
                     problems:
                       description: Problems that prevent the site from fulfilling its role, each with a fix.
                       items:

@@ -127,6 +127,7 @@ fn pause_change(paused: BTreeSet<&str>, report: String) -> Change {
 
 #[cfg(test)]
 mod tests {
+    use bloodraven_types::ProblemCode;
     use bloodraven_types::enums::Durability;
     use bloodraven_types::fitness::{SiteJob, SiteProblem};
 
