@@ -188,6 +188,8 @@ fn decision_fields(update: &SitesUpdate) -> SitesUpdate {
         site.gtid_executed = None;
         site.seconds_behind_source = None;
         site.message = None;
+        // It only shortens a wait, and must not cost a write for each slow probe.
+        site.probe_timed_out = false;
     }
     material
 }
