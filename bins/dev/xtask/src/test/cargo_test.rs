@@ -8,7 +8,7 @@ use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::Heartbeat;
 
-use super::level::{Count, Selection, is_provided, needs_servers, provided, test_targets};
+use super::level::{Count, Selection, is_provided, needs_servers, provided, skip_reason, test_targets};
 use super::{set_environment, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
@@ -44,7 +44,7 @@ fn run_and_count(
     let mut command = workspace.cargo(["test", "--workspace", "--no-fail-fast"]);
     command.args(targets).arg("--").args(own);
     if level == Level::Lab {
-        command.arg("--test-threads=2");
+        command.args(["--test-threads=2", "--show-output"]);
     }
     set_environment(workspace, selection, &mut command);
     let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;
@@ -53,11 +53,17 @@ fn run_and_count(
     let _heartbeat = Heartbeat::begin("building and running tests");
     let mut count = Count::default();
     let mut binaries = 0_u64;
+    let mut successes = Successes::default();
     for line in BufReader::new(stdout).lines() {
         let line = line.context("reading the output of cargo test")?;
+        if successes.read(&line) {
+            continue;
+        }
         match read_line(&line) {
             Line::Result { passed, failed } => {
-                count.passed += passed;
+                let skipped = std::mem::take(&mut successes).skipped;
+                count.passed += passed.saturating_sub(skipped.len() as u64);
+                count.skipped.extend(skipped);
                 count.failed += failed;
                 binaries += 1;
             }
@@ -87,6 +93,30 @@ fn arguments(workspace: &Workspace, level: Level) -> anyhow::Result<Option<Vec<S
         arguments.extend(["--test".to_owned(), target]);
     }
     Ok((!arguments.is_empty()).then_some(arguments))
+}
+
+/// The section in which one binary shows the output of its passing tests.
+#[derive(Default)]
+struct Successes {
+    is_open: bool,
+    /// The test whose output follows, until it has reported a skipped check.
+    test: Option<String>,
+    skipped: Vec<(String, String)>,
+}
+
+impl Successes {
+    /// Returns whether the line belongs to the section.
+    fn read(&mut self, line: &str) -> bool {
+        self.is_open =
+            line == "successes:" || self.is_open && line != "failures:" && !line.starts_with("test result: ");
+        if let Some(test) = line.strip_circumfix("---- ", " stdout ----") {
+            self.test = self.is_open.then(|| test.to_owned());
+        } else if let Some(reason) = skip_reason(line) {
+            self.skipped
+                .extend(self.test.take().map(|test| (test, reason.to_owned())));
+        }
+        self.is_open
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -125,6 +155,16 @@ fn read_line(line: &str) -> Line {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A passing test that reports skipped checks is recorded once, and the output of a failing one is left to be printed.
+    #[test]
+    fn an_early_return_is_skipped() {
+        let output = "successes:\n---- a stdout ----\nskipped: root\nskipped: more\n---- b stdout ----\nfailures:\n---- c stdout ----\nskipped: root";
+        let mut successes = Successes::default();
+        let printed = Vec::from_iter(output.lines().filter(|line| !successes.read(line)));
+        assert_eq!(printed, ["failures:", "---- c stdout ----", "skipped: root"]);
+        assert_eq!(successes.skipped, [("a".to_owned(), "root".to_owned())]);
+    }
 
     /// Totals, ignored tests with their reasons, and failed tests are parsed.
     #[test]

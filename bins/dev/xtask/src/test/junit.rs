@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use roxmltree::{Document, Node};
 
-use super::level::Count;
+use super::level::{Count, skip_reason};
 use bloodraven_tasks::Workspace;
 
 /// The maximum length of a failure reason in the summary, in characters.
@@ -29,7 +29,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Option<Count>> {
     Ok(Some(count))
 }
 
-/// Counts passed and failed tests, and collects the failure reasons.
+/// Counts the tests, and collects the reasons of those that failed or were skipped.
 fn count(text: &str) -> anyhow::Result<Count> {
     let document = Document::parse(text)?;
     let mut count = Count::default();
@@ -37,14 +37,17 @@ fn count(text: &str) -> anyhow::Result<Count> {
         let bad = test
             .children()
             .find(|node| node.has_tag_name("failure") || node.has_tag_name("error"));
-        let Some(bad) = bad else {
-            count.passed += 1;
-            continue;
-        };
-        count.failed += 1;
         let suite = test.attribute("classname").unwrap_or_default();
         let name = format!("{suite} {}", test.attribute("name").unwrap_or_default());
-        count.reasons.push((name, reason(bad)));
+        let output = test.children().find(|node| node.has_tag_name("system-out"));
+        if let Some(bad) = bad {
+            count.failed += 1;
+            count.reasons.push((name, reason(bad)));
+        } else if let Some(why) = output.and_then(|output| output.text()?.lines().find_map(skip_reason)) {
+            count.skipped.push((name, why.to_owned()));
+        } else {
+            count.passed += 1;
+        }
     }
     Ok(count)
 }
@@ -80,6 +83,11 @@ mod tests {
             <failure message="Error: &quot;no write &lt;for&gt; 20s&quot;" type="test failure with exit code 101">Error: &quot;no write &lt;for&gt; 20s&quot;</failure>
         </testcase>
         <testcase name="good" classname="bloodraven-stack::e2e" timestamp="2026-12-22T03:46:06.278+00:00" time="0.047"/>
+        <testcase name="mounts" classname="bloodraven-stack::e2e" timestamp="2026-12-22T03:46:06.278+00:00" time="0.047">
+            <system-out>running 1 test
+skipped: it needs root
+test mounts ... ok</system-out>
+        </testcase>
         <testcase name="panics" classname="bloodraven-stack::e2e" timestamp="2026-12-22T03:46:06.325+00:00" time="0.424">
             <failure message="thread &apos;panics&apos; (7273) panicked at src/lib.rs:4:50" type="test failure with exit code 101">thread &apos;panics&apos; (7273) panicked at src/lib.rs:4:50:
 sum &amp; difference
@@ -91,11 +99,15 @@ stack backtrace:</failure>
     </testsuite>
 </testsuites>"#;
 
-    /// Each kind of failure counts once, and is reported with the test's name and a reason.
+    /// Each kind of failure counts once, and is reported with the test's name and a reason. A test that returns early is skipped.
     #[test]
     fn results_are_read() {
         let found = count(FILE).unwrap();
         assert_eq!((found.passed, found.failed), (1, 4));
+        assert_eq!(
+            found.skipped,
+            [("bloodraven-stack::e2e mounts".to_owned(), "it needs root".to_owned())]
+        );
         let expected = [
             ("kill::aborts", "process aborted with signal 6 (SIGABRT)"),
             ("kill::error", "\"no write <for> 20s\""),

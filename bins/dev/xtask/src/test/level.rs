@@ -99,6 +99,11 @@ pub(crate) fn is_provided(provided: &[&str], test: &str) -> bool {
     provided.iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// The reason in a line with which a test reports that it has left out checks, as it must without root. Such a test has not passed.
+pub(crate) fn skip_reason(line: &str) -> Option<&str> {
+    line.strip_prefix("skipped: ")
+}
+
 /// Whether a test target of this name needs real servers.
 pub(crate) fn needs_servers(target: &str) -> bool {
     SERVER_TARGETS.contains(&target) || target.starts_with("e2e")
@@ -144,6 +149,8 @@ pub(crate) fn ignore_reason(dir: &Path, test: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     /// Every test target that starts servers is listed, so that it never runs with the unit tests.
@@ -179,6 +186,20 @@ mod tests {
             unknown.is_empty(),
             "add these to SERVER_TARGETS and .config/nextest.toml: {unknown:?}"
         );
+    }
+
+    /// A plain `cargo test` runs exactly the test targets that need no server.
+    #[test]
+    fn cargo_test_starts_no_server() {
+        let metadata = cargo_metadata::MetadataCommand::new().no_deps().exec().unwrap();
+        let targets = metadata.packages.iter().flat_map(|package| &package.targets);
+        for target in targets.filter(|target| target.is_test()) {
+            let is_plain = !needs_servers(&target.name);
+            assert_eq!(target.test, is_plain, "set `test = {is_plain}` for {}", target.src_path);
+        }
+        // The harness captures only what the macros print.
+        let note = "note: `cargo xtask test` also runs the simulation and the tests on real servers";
+        writeln!(std::io::stderr(), "{note}").unwrap();
     }
 
     fn dirs(dir: &Path) -> Vec<PathBuf> {

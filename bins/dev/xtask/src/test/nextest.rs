@@ -10,7 +10,9 @@ use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::{Heartbeat, run_with_heartbeat};
 use serde::Deserialize;
 
-use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
+use super::level::{
+    Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, needs_servers, provided, test_targets,
+};
 use super::{junit, set_environment, stacks};
 
 /// The number of concurrent full stacks, as in `.config/nextest.toml`.
@@ -63,7 +65,7 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
         let (binary, name) = test.split_once(' ').context("a test without a binary")?;
         expression = format!("{expression} & not (binary_id(={binary}) & test(={name}))");
     }
-    let mut command = nextest(workspace, "run", &expression, selection);
+    let mut command = nextest(workspace, "run", level, &expression, selection)?;
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     command.arg("--run-ignored=all");
     if level != Level::Lab {
@@ -73,10 +75,9 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     // By default, each Go server would spin on all CPUs and collect garbage frequently.
     let share = (processors / STACKS).max(1);
     command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
-    Ok(Count {
-        skipped,
-        ..run_and_count(workspace, level, command)?
-    })
+    let mut count = run_and_count(workspace, level, command)?;
+    count.skipped.extend(skipped);
+    Ok(count)
 }
 
 /// Runs one nextest command and counts the results.
@@ -113,11 +114,23 @@ fn expression(level: Level) -> String {
     }
 }
 
-fn nextest(workspace: &Workspace, task: &str, expression: &str, selection: Selection<'_>) -> Command {
+fn nextest(
+    workspace: &Workspace,
+    task: &str,
+    level: Level,
+    expression: &str,
+    selection: Selection<'_>,
+) -> anyhow::Result<Command> {
     let mut command = workspace.cargo(["nextest", task, "--workspace", "-E", expression]);
+    if level == Level::Lab {
+        // Cargo builds these targets only if they are named.
+        for target in test_targets(workspace, needs_servers)? {
+            command.args(["--test", &target]);
+        }
+    }
     command.args(selection.filter);
     set_environment(workspace, selection, &mut command);
-    command
+    Ok(command)
 }
 
 /// Test targets that need real servers, in nextest's filter language.
@@ -133,7 +146,7 @@ fn ignored(
     selection: Selection<'_>,
 ) -> anyhow::Result<Vec<(String, String)>> {
     let _heartbeat = Heartbeat::begin("building tests");
-    let output = nextest(workspace, "list", expression, selection)
+    let output = nextest(workspace, "list", level, expression, selection)?
         .args(["--run-ignored", "only", "--message-format", "json"])
         .stderr(Stdio::inherit())
         .output()
