@@ -5,8 +5,7 @@
 //! as the statement. A failed check aborts the batch.
 
 use bloodraven_gtid::GtidSet;
-
-use crate::statement::quoted;
+use bloodraven_types::sql::quoted;
 
 /// The invalid value that makes the check fail. The server quotes it in the error.
 pub(crate) const REFUSAL: &str =

@@ -9,7 +9,7 @@
 //! restarted since its entry may have lost its copy.
 //!
 //! Once the topology manager has stopped all but `k − 1` members, no further commit is acknowledged, and those members
-//! together have received every acknowledged transaction. [`crate::replica`] keeps the invariant between failovers.
+//! together have received every acknowledged transaction. `bloodraven_reconcile::replica` keeps the invariant between failovers.
 //!
 //! ```text
 //! listed in status.semiSync.ackers ─► acknowledging ─► … ─► confirmed disabled, others have its data ─► excluded

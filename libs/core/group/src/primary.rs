@@ -10,7 +10,7 @@
 //! | [`last_known`] | is published, or else was last promoted | find the most complete copy |
 //!
 //! None of them is a reason to make a site writable. That takes the proof of a failover or of a
-//! [re-assert](crate::repair::reassert::identify_primary).
+//! re-assert (`bloodraven_reconcile::repair::reassert`).
 
 use bloodraven_types::annotation::{self, TERMINATING_PRIMARY};
 use bloodraven_types::enums::EmergencyPhase;

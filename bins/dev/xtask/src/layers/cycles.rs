@@ -64,7 +64,7 @@ fn top_level_imports(files: &Imports, root: &str) -> Imports {
     };
     let mut modules = Imports::new();
     for (file, imports) in files {
-        if let Some(module) = top_level(file).filter(|_| !file.ends_with("::tests")) {
+        if let Some(module) = top_level(file).filter(|_| !file.ends_with("tests")) {
             let imported = imports.iter().filter_map(|path| top_level(path));
             modules.entry(module).or_default().extend(imported);
         }

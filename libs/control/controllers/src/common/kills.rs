@@ -1,4 +1,4 @@
-//! Executes and reports the orders of [`bloodraven_failover::kills`]. No other controller code kills a client's session,
+//! Executes and reports the orders of [`bloodraven_health::kills`]. No other controller code kills a client's session,
 //! except by taking over the role lock.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Executes the plans of [`bloodraven_failover::replica`], for the topology manager, the promoter and restores.
+//! Executes the plans of [`bloodraven_reconcile::replica`], for the topology manager, the promoter and restores.
 
 mod changes;
 mod empty_transactions;

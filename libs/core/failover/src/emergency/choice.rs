@@ -1,6 +1,6 @@
 //! Selects the candidate that an emergency failover promotes.
 //!
-//! Only a site that has a prefix of [the group's history](crate::lineage) is promoted unasked. The most complete one wins,
+//! Only a site that has a prefix of [the group's history](bloodraven_group::lineage) is promoted unasked. The most complete one wins,
 //! unless its promotion would be unsafe. Ties are broken by `splitBrainPolicy.sitePriorities`, then by the order in the
 //! spec. Every transaction that is known to be left behind is reported.
 

@@ -1,4 +1,4 @@
-//! Terminal states: [`end`] writes the terminal record, and the other functions prepare it for each outcome.
+//! Terminal states: `end` writes the terminal record, and the other functions prepare it for each outcome.
 
 use bloodraven_group::ownership::claim;
 use bloodraven_group::run::follow_up;

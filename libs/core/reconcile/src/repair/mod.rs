@@ -64,7 +64,7 @@ pub enum RepairDecision {
 pub struct ObservedState<'a> {
     /// The state of the primary, derived from all probes.
     pub primary_state: &'a PrimaryState,
-    /// How long that state has lasted. In a write outage, the duration of the outage ([`crate::health::without_writer`]).
+    /// How long that state has lasted. In a write outage, the duration of the outage ([`bloodraven_health::without_writer`]).
     pub duration: Duration,
     /// The most recently read write lease, if there is one.
     pub lease: Option<&'a WriteLease>,

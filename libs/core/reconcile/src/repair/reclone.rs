@@ -9,7 +9,7 @@
 //! # Why the site is never mistaken for one with complete data
 //!
 //! A clone drops the tables first and resets the GTID set later, so for a while the server reports transactions whose
-//! data is gone. The server therefore first executes [`GIVEN_UP`], a GTID that no other server has. It then counts as
+//! data is gone. The server therefore first executes [`GIVEN_UP`](bloodraven_types::reclone::GIVEN_UP), a GTID that no other server has. It then counts as
 //! diverged: it replicates from no site and is not promoted until the clone replaces its GTID set. In between it
 //! reports an empty set, which the record explains.
 //!

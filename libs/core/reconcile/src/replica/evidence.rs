@@ -127,7 +127,7 @@ pub struct Evidence {
     pub source_state: Option<SourceState>,
     /// The source's commits in progress.
     pub source_commits: Option<CommitActivity>,
-    /// Whether a source at its connection limit responds and [lacks acknowledgements](crate::durability::is_starved). Its
+    /// Whether a source at its connection limit responds and [lacks acknowledgements](bloodraven_group::durability::is_starved). Its
     /// session is then kept, because it might not accept another one.
     pub is_source_starved: Option<bool>,
     /// Whether the source applied the transactions within a short wait.

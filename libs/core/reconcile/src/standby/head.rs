@@ -58,7 +58,7 @@ fn usable_head(group: &Group) -> Option<&SiteName> {
 }
 
 /// The site that should be the head. A head that responds stays, unless its storage has stalled, or it cannot get transactions
-/// that another site has. With `own`, only a site that has [that history](own_history) replaces the former primary.
+/// that another site has. With `own`, only a site that has [that history](bloodraven_group::succession::own_history) replaces the former primary.
 pub fn choose<'a>(
     group: &'a Group,
     servers: &'a Servers,

@@ -1,5 +1,5 @@
 //! `rollout --cache-snapshot`: restarts the cache master from a snapshot and then its replicas, under one claim.
-//! [`bloodraven_failover::cache_topology::upgrade`] describes the dragonfly promoter's part.
+//! [`bloodraven_cache_topology::upgrade`] describes the dragonfly promoter's part.
 
 pub(super) mod plan;
 

@@ -1,4 +1,4 @@
-//! Checks the host of a primary that does not respond; see [`host_silence`](bloodraven_failover::health::host_silence).
+//! Checks the host of a primary that does not respond; see [`host_silence`](bloodraven_health::detection::host_silence).
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

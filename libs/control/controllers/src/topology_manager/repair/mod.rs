@@ -123,7 +123,7 @@ async fn take_claim<'a, P: Ports>(
     })
 }
 
-/// Takes the claim as [`take`] does, or in an annotation if the status cannot be written. A webhook that rejects every
+/// Takes the claim as `take` does, or in an annotation if the status cannot be written. A webhook that rejects every
 /// status write, and so has just ended a run, must not keep that run's source read-only. Like any claim, the annotation
 /// write is conditional on the object's version, and a status write still in flight cannot commit after it.
 async fn take_claim_with_fallback<'a, P: Ports>(

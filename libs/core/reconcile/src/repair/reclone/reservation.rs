@@ -4,7 +4,7 @@
 //! transactions would silently skip the new ones. The primary therefore commits an empty transaction for each such GTID
 //! before the clone begins.
 //!
-//! The recipient is first marked as having no data. [Tombstones](crate::lineage::tombstones) show which other sites have the
+//! The recipient is first marked as having no data. [Tombstones](bloodraven_group::lineage::tombstones) show which other sites have the
 //! discarded transactions.
 
 use bloodraven_group::fitness::{self};

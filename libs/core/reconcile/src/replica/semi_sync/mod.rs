@@ -1,6 +1,6 @@
 //! The plans that enforce `spec.durability`. Each returns the problem that keeps its site from meeting the spec, if any.
 //!
-//! They keep the invariant of [`crate::durability`] with two procedures.
+//! They keep the invariant of [`bloodraven_group::durability`] with two procedures.
 //!
 //! ```text
 //! weaken   role lock ─► write the record, with a new generation ─► statement
