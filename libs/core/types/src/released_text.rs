@@ -66,7 +66,7 @@ mod tests {
                 json!({ "detail": shut_down }),
             ),
             (
-                |more| read::<SiteStatus>(json!({ "name": "iad", "state": "Unreachable" }), more).has_timed_out(),
+                |more| read::<SiteStatus>(json!({ "name": "iad", "state": "unreachable" }), more).has_timed_out(),
                 json!({ "probeTimedOut": true }),
                 json!({ "message": "iad did not respond within 2s" }),
             ),
