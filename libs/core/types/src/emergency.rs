@@ -169,7 +169,11 @@ pub struct CandidateStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extra_transaction_count: Option<u64>,
     /// Why the site cannot be promoted. Absent if it can.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::enums::unknown::unpromotable"
+    )]
     pub reason: Option<Unpromotable>,
     /// A human-readable explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]

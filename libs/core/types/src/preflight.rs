@@ -48,6 +48,7 @@ pub struct DryRun {
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
     /// The check that produced the finding.
+    #[serde(deserialize_with = "crate::enums::unknown::check")]
     pub check: Check,
     /// Whether the finding prevents a run from starting.
     pub severity: Severity,

@@ -52,6 +52,7 @@ mod ends;
 mod events;
 mod settings;
 mod topology;
+pub(crate) mod unknown;
 
 pub use emergency::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable};
 pub use events::EventReason;
