@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! journal   1 ─ 2 ─ 3 ─ 4 │ 5 ─ 6 ─ 7 ─ 8     a promotion begins section 5, and discards the end of entry 4
-//!               ▲             └─ 9 ─ 10       a restore to entry 6 begins timeline 2
+//!               ▲                 └─ 9 ─ 10   a restore that ends in entry 7 begins timeline 2
 //!             backup
 //! ```
 //!
@@ -16,7 +16,8 @@
 //! everything that was ever archived would produce a database that never existed. Deleting the discarded transactions would make a
 //! restore impossible to undo. So nothing is changed, and the journal records where the history forks:
 //!
-//! - A *section* begins with each promotion. It names its parent entry, and which of the earlier transactions were kept.
+//! - A *section* begins when the archiver finds that one or more promotions have happened. It names its parent entry, and which of
+//!   the earlier transactions were kept.
 //! - A *timeline* begins with each restore. Its first section has the entry at which the restore ended as its parent.
 //!
 //! ```text
@@ -24,7 +25,7 @@
 //! entry 5    begins a section with the parent 4, which keeps iad:1-40
 //! entry 6    pdx:1-20
 //! entry 7    pdx:21-30, where pdx:21 drops a table by mistake
-//! entry 9    a restore to the moment before pdx:21 begins timeline 2, with the parent 6
+//! entry 9    a restore to just before pdx:21 begins timeline 2, with the parent 7, and keeps iad:1-40 and pdx:1-20
 //! ```
 //!
 //! A plan follows the parents back from its goal, and leaves out what a section on that path has not kept. A restore to entry 10

@@ -8,7 +8,7 @@
 //! Every acknowledged write is in the last promotion's GTID set, or was received by `k` members. A member that has
 //! restarted since its entry may have lost its copy.
 //!
-//! Once the topology manager has stopped all but `k − 1` members, no further commit is acknowledged, and those members
+//! Once the topology manager has stopped all but `k − 1` members, no further commit is acknowledged, and the stopped members
 //! together have received every acknowledged transaction. `bloodraven_reconcile::replica` keeps the invariant between failovers.
 //!
 //! ```text

@@ -13,13 +13,14 @@
 //!
 //! 1. Read the lease and overwrite it with [`change::revoke_lease`], conditional on the version that was read. Create a
 //!    [`Waiter`] from the *response* to that write: call [`Waiter::from_revocation`] with the monotonic time of the response,
-//!    or the time at which the overwritten version was first read. If the overwritten lease was
+//!    or, if the overwritten version is a renewal and not a grant, the time at which it was first read. If the lease was
 //!    [`Released`](bloodraven_types::LeaseState::Released), no wait is needed.
 //! 2. Ask each candidate's sidecar to consent to the new epoch ([`Waiter::record_consent`]). A candidate without consent
 //!    cannot be promoted ([`Verdict::NoConsent`]).
 //! 3. Poll [`Waiter::verdict`] for a candidate until it returns [`Verdict::MakeWritable`]. The wait ends early if a live read
-//!    proves that the former holder's server is fenced ([`Waiter::record_fence_proof`]), or if another conditional write
-//!    overwrites a newer, released version of the lease ([`Waiter::after_repeated_revocation`]).
+//!    proves that the former holder's server is fenced ([`Waiter::record_fence_proof`]), if another conditional write
+//!    overwrites a newer, released version of the lease ([`Waiter::after_repeated_revocation`]), or if so many acknowledgers
+//!    have stopped that the former holder cannot complete a commit ([`Proof::AckersStopped`]).
 //! 4. Grant the lease to the candidate with [`change::grant_lease`], conditional on the exact version that the revocation
 //!    created. If the write is rejected, another process has written the lease: restart at step 1. Make the target
 //!    writable within [`MAKE_WRITABLE_WINDOW`] of sending the grant.
@@ -37,21 +38,24 @@
 //! 2. The target's sidecar made a promise, before it consented, for a request sent at s. Then t < s + D ≤ the expiry of
 //!    that promise.
 //!
-//! The target is made writable only after r (or o) + D + margin, and after that promise has expired. `tests/lease`
-//! tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
+//! Without one of the proofs of step 3, the target is made writable only after r (or o) + D + margin, and after that promise
+//! has expired. With stopped acknowledgers the former primary may still be writable, but no client is told that a commit has
+//! succeeded there; [`bloodraven_group::durability`] has that argument.
+//!
+//! `tests/lease` tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
 //! restart, and whose links fail in either direction.
 //!
 //! # Example
 //!
-//! With D = 4 s, the network cuts the primary `iad` off from the API server and from `pdx`.
+//! With D = 4 s and a margin of 0.5 s, the network cuts the primary `iad` off from the API server and from `pdx`.
 //!
 //! ```text
-//! 0.0 s  iad's sidecar sends a renewal, which is accepted. It may keep its server writable until 4.0 s
+//! 0.0 s  iad's sidecar sends a renewal, which is accepted. It may keep its server writable until 3.5 s
 //! 0.1 s  the partition begins. Later renewals fail, and so do the requests for a promise from pdx
 //! 1.0 s  the topology manager reads that version, which no renewal replaces
 //! 3.0 s  the topology manager revokes exactly that version, and pdx's sidecar consents: it promises nothing more to iad
-//! < 4 s  iad's sidecar fences its server. If the sidecar is dead, the guard in mysqld does
-//! > 5 s  D and the margin have passed since the read at 1.0 s. The promoter grants the lease to pdx, and makes it writable
+//! 3.5 s  iad's sidecar fences its server. If the sidecar is dead, the guard in mysqld fences it
+//! 5.5 s  D and the margin have passed since the read at 1.0 s. The promoter grants the lease to pdx, and makes it writable
 //! ```
 //!
 //! Nobody had to reach `iad`, and no two clocks were compared: each side measures a duration on its own. If only the API server

@@ -1,5 +1,5 @@
 //! Fences the source: verifies its identity and that it is writable, waits for its proxies, sets `super_read_only=ON`,
-//! reads the setting back, captures the GTID set, and confirms that every peer is read-only.
+//! reads the setting back, captures the GTID set, and confirms that no peer is writable.
 //!
 //! # Why a planned failover loses nothing
 //!
@@ -20,10 +20,12 @@
 //! - The response to the statement can be lost, and the server can have been replaced. Only the read-back counts, and only with the
 //!   `server_uuid` that admission saw.
 //! - A prepared XA transaction can commit on a read-only server. The set is read again once none is left.
-//! - Another writable site would have transactions outside the set, so every peer is probed after the fence.
+//! - Another writable site would have transactions outside the set, so every peer is probed after the fence. Only readers and
+//!   paused sites need not respond.
 //! - An administrator can lift the fence. The gate reads the source once more, just before the target becomes writable.
 //!
-//! A rollback may undo only the run's own fence. A source that someone else has made read-only therefore ends the run.
+//! A rollback may undo only the run's own fence. The run therefore ends if the source is read-only before its first attempt,
+//! unless a restart or the guard explains that.
 
 use std::time::Duration;
 

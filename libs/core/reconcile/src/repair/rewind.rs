@@ -8,6 +8,8 @@
 //!
 //! # Example
 //!
+//! The group has the defaults: semi-synchronous replication, and automatic rejoin.
+//!
 //! ```text
 //! iad commits iad:1-40. It writes iad:41 to its binary log, waits for an acknowledgement, and crashes
 //! the failover hears from enough acknowledgers. None has iad:41, so its client was never told of a success. pdx is promoted

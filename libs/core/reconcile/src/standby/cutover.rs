@@ -1,7 +1,7 @@
 //! Decides whether a standby may be made writable.
 //!
 //! The proof is a live read of a source to which [nobody can write](super::writers), and which has no transaction that the head
-//! lacks. It is repeated once the head has been detached. A source that is itself a group would make its primary writable
+//! lacks. It is repeated once the head's replication has stopped. A source that is itself a group would make its primary writable
 //! again, so it must have become a standby first, which the request states.
 //!
 //! # Example
@@ -14,13 +14,13 @@
 //! the administrator   runs that, or sets super_read_only
 //! judge               reads the source at src:1-900, and the head at src:1-897: CatchUp
 //! judge               finds both at src:1-900: Proceed
-//! topology manager    takes the claim and the role lock, detaches the head, and calls judge again
-//! topology manager    marks the group as cut over, and makes the head writable
+//! topology manager    takes the claim and the role lock, stops the head's replication, and calls judge again
+//! topology manager    removes the channel, marks the group as cut over, and makes the head writable
 //! ```
 //!
 //! The head is read before the source. In the other order, transactions that it received in between would look like errant
-//! ones, which the source lacks. The second judgement covers the time until the head was detached. If it fails, the
-//! head is attached again, and nothing is lost.
+//! ones, which the source lacks. The second judgement covers the time until replication had stopped. If it fails, the
+//! head replicates again, and nothing is lost. Only `--accept-loss` proceeds without the proof, and reports what it leaves behind.
 //!
 //! No proof covers the future: a restart can make the source writable again. The group therefore
 //! [watches its former source](super::former_source), and reports each later write.
