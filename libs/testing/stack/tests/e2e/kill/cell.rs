@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
 use bloodraven_stack::ledger_report::{LedgerRun, MonotonicTime as Instance, Report};
 use bloodraven_stack::{Component, Stack};
 use bloodraven_types::{Outcome, Phase, RunId};
@@ -112,6 +113,12 @@ impl Cell {
         }
     }
 
+    /// Whether the write that ends the run must be held back. Only the status writer must be caught in `Publishing`, which lasts
+    /// milliseconds. For the other binaries the neighbouring points are equivalent.
+    pub(crate) fn holds_last_write(self) -> bool {
+        self.point == KillPoint::Publishing && self.component == Some(Component::StatusWriter)
+    }
+
     /// Runs the cell and checks its outcome.
     pub(crate) async fn run(self, fixture: &Fixture<'_>, ledger: &LedgerRun) -> Result<CellResult, Failure> {
         let stack = fixture.stack;
@@ -122,6 +129,7 @@ impl Cell {
             await_stream(stack).await?;
         }
         let from = ledger.now();
+        let last_write = self.holds_last_write().then(|| drop_last_write(stack)).transpose()?;
         let (asked, hold) = self.point.reach(fixture).await?;
         let dead = Instant::now();
         let mut phase = None;
@@ -137,6 +145,7 @@ impl Cell {
             phase = stack.read_group().await?.run().map(|run| run.phase);
             self.check_phase(phase)?;
         }
+        drop(last_write);
         hold.release(stack).await?;
         if self.point == KillPoint::Asking {
             self.point.request_failover(fixture).await?;
@@ -166,11 +175,11 @@ impl Cell {
         })
     }
 
-    /// Checks that the kill happened in the intended phase. A run cannot be held in `Publishing`, so it may have
-    /// advanced.
+    /// Checks that the kill happened in the intended phase. A run that is not held in `Publishing` may have advanced.
     fn check_phase(self, phase: Option<Phase>) -> Result<(), Failure> {
         let wanted = self.point.phase();
-        let has_advanced = wanted == Some(Phase::Publishing) && phase == Some(Phase::Succeeded);
+        let has_advanced =
+            wanted == Some(Phase::Publishing) && phase == Some(Phase::Succeeded) && !self.holds_last_write();
         if wanted.is_none() || phase == wanted || has_advanced {
             return Ok(());
         }
@@ -194,13 +203,6 @@ impl Cell {
 }
 
 impl CellResult {
-    /// Whether the kill hit its kill point. Only the status writer must be caught in `Publishing`; for the other
-    /// binaries the neighbouring points are equivalent.
-    pub(crate) fn has_hit_kill_point(&self) -> bool {
-        let caught = self.phase == self.cell.point.phase();
-        caught || self.cell.point != KillPoint::Publishing || self.cell.component != Some(Component::StatusWriter)
-    }
-
     /// Whether the stream was deleted during the run.
     pub(crate) fn has_lost_stream(&self) -> bool {
         self.cell.harm == Fault::DeleteStream
@@ -244,6 +246,13 @@ impl fmt::Display for CellResult {
             self.to_end.as_millis(),
         )
     }
+}
+
+/// Keeps the status writer's record of a success from reaching the API server.
+fn drop_last_write(stack: &Stack) -> Result<RuleHandle, Failure> {
+    let rule = HttpRule::new(HttpFault::DropRequest).from(Component::StatusWriter.name());
+    let rule = rule.method("PUT").path("/status").body(r#""phase":"Succeeded""#);
+    Ok(stack.api_faults()?.rule(rule))
 }
 
 /// Sends `SIGKILL` before the slower cleanup, so that the kill hits its kill point.

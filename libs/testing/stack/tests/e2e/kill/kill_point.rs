@@ -197,7 +197,7 @@ impl KillPoint {
         Ok((asked, hold))
     }
 
-    /// Watches the bus for the record. A run cannot be held near its end, where writes are milliseconds apart.
+    /// Watches the bus for the record. No statement holds a run near its end, where writes are milliseconds apart.
     async fn reach_record(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         let client = fixture.stack.bus().client();
         let mut messages = client.subscribe(SubjectFilter::RECORDS.subject()).await?;

@@ -79,8 +79,6 @@ const WITHOUT_QUORUM: [(Component, KillPoint); 3] = [
     (Component::Promoter, KillPoint::Opened),
     (Component::StatusWriter, KillPoint::WaitingForLag),
 ];
-/// Maximum attempts for a cell whose run cannot be held, so that the kill may come too late.
-const MAX_ATTEMPTS: u32 = 10;
 /// Downtime of a binary that is not restarted immediately.
 const DOWNTIME: Duration = Duration::from_secs(3);
 /// Duration of a freeze: longer than the loss window (10 s) and the fence and rollback deadlines (30 s).
@@ -160,10 +158,11 @@ fn stack_options() -> StackOptions {
         .with_spec("plannedFailover", json!({ "drainTimeout": "20s" }))
 }
 
-async fn run_cells(options: StackOptions, cells: impl IntoIterator<Item = Cell>) -> Result<(), Failure> {
+async fn run_cells(mut options: StackOptions, cells: impl IntoIterator<Item = Cell>) -> Result<(), Failure> {
     let Some(cells) = selected_cells(cells) else {
         return Ok(());
     };
+    options.api_faults = cells.iter().any(|cell| cell.holds_last_write());
     let stack = Stack::up(options).await?;
     stack.wait_until_settled().await?;
     let mut ledger_options = stack.ledger_options();
@@ -175,24 +174,14 @@ async fn run_cells(options: StackOptions, cells: impl IntoIterator<Item = Cell>)
     let ledger = stack.start_ledger_with(&ledger_options).await?;
     let mut results: Vec<CellResult> = Vec::new();
     for cell in cells {
-        let mut tries = 0;
-        while !results
-            .last()
-            .is_some_and(|last| tries > 0 && last.has_hit_kill_point())
-        {
-            tries += 1;
-            if tries > MAX_ATTEMPTS {
-                return Err(format!("{cell}: the record had moved on {MAX_ATTEMPTS} times").into());
-            }
-            let fixture = Fixture::prepare(&stack).await?;
-            let done = cell.run(&fixture, &ledger.running).await;
-            let done = done.map_err(|error| {
-                cell::print_logs(&stack);
-                format!("{cell}: {error}")
-            })?;
-            println!("{:>3} {done}", results.len() + 1);
-            results.push(done);
-        }
+        let fixture = Fixture::prepare(&stack).await?;
+        let done = cell.run(&fixture, &ledger.running).await;
+        let done = done.map_err(|error| {
+            cell::print_logs(&stack);
+            format!("{cell}: {error}")
+        })?;
+        println!("{:>3} {done}", results.len() + 1);
+        results.push(done);
     }
     let runs: BTreeSet<_> = results.iter().map(|cell| cell.run_id).collect();
     let loose: Vec<_> = results
