@@ -184,8 +184,7 @@ async fn reset_group(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::R
     if scenario.needs_hardware() {
         group.correct_failover_time().await?;
     }
-    let site = group.object.read().await?.status.active_site;
-    if site.context("the group has no primary")?.as_str() != FIRST {
+    if group.wait_for_active_site().await?.as_str() != FIRST {
         let run = group.planned_failover(FIRST).await?;
         if run.phase != Phase::Succeeded {
             bail!("the planned failover back to {FIRST} failed: {}", run.message);

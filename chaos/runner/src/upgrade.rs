@@ -88,8 +88,7 @@ async fn upgrade(
 
 /// Fails over to the other candidate and back.
 async fn fail_over_and_back(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
-    let now = group.object.read().await?.status.active_site;
-    let now = now.context("the group has no primary")?;
+    let now = group.wait_for_active_site().await?;
     let (here, others): (Vec<&str>, Vec<&str>) = CANDIDATES.iter().partition(|site| **site == now.as_str());
     for to in others.into_iter().chain(here) {
         group.wait_until_ready().await?;

@@ -201,6 +201,14 @@ impl<'a> ComposeGroup<'a> {
         Ok(self.object.wait_until(what, WAIT_TIMEOUT, holds).await?)
     }
 
+    /// Waits for `status.activeSite`, which is absent between a promotion and the topology manager's next probes.
+    pub(crate) async fn wait_for_active_site(&self) -> anyhow::Result<bloodraven_types::SiteName> {
+        let group = self
+            .wait_until("an active site", |group| group.status.active_site.is_some())
+            .await?;
+        group.status.active_site.context("the group has no primary")
+    }
+
     /// The group's write lease.
     pub fn write_lease(&self) -> WriteLease {
         WriteLease::of(self.client.clone(), NAMESPACE, GROUP)
