@@ -15,7 +15,7 @@ use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE
 use bloodraven_types::enums::{ConvergenceState, DivergentTail, Durability, EmergencyOutcome};
 use bloodraven_types::group::{READY_CONDITION, SiteStatus};
 use bloodraven_types::names::sidecar_certificate;
-use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteState, Timestamp};
+use bloodraven_types::{Group, GroupKey, PlannedFailover, RunId, SiteName, SiteState, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
 use kube::{Api, Client};
@@ -202,7 +202,7 @@ impl<'a> ComposeGroup<'a> {
     }
 
     /// Waits for `status.activeSite`, which is absent between a promotion and the topology manager's next probes.
-    pub(crate) async fn wait_for_active_site(&self) -> anyhow::Result<bloodraven_types::SiteName> {
+    pub(crate) async fn wait_for_active_site(&self) -> anyhow::Result<SiteName> {
         let group = self
             .wait_until("an active site", |group| group.status.active_site.is_some())
             .await?;

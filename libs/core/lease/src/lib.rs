@@ -39,8 +39,8 @@
 //!    that promise.
 //!
 //! Without one of the proofs of step 3, the target is made writable only after r (or o) + D + margin, and after that promise
-//! has expired. With stopped acknowledgers the former primary may still be writable, but no client is told that a commit has
-//! succeeded there; [`bloodraven_group::durability`] has that argument.
+//! has expired. If the proof is that the acknowledgers have stopped, the former primary may still be writable, but its commits
+//! never return success. [`bloodraven_group::durability`] explains why.
 //!
 //! `tests/lease` tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
 //! restart, and whose links fail in either direction.

@@ -24,14 +24,19 @@ mod tests {
 
     use super::*;
     use crate::emergency::CandidateStatus;
+    use crate::preflight::Finding;
 
     /// Every known value is read as itself, and an unknown one as an obstacle.
     #[test]
     fn values_of_a_later_release_are_read() {
+        let check = |check| {
+            let finding = json!({ "check": check, "severity": "Blocks", "detail": "" });
+            serde_json::from_value::<Finding>(finding).unwrap().check
+        };
         for known in Check::ALL {
-            assert_eq!(check(json!(known)).unwrap(), *known);
+            assert_eq!(check(json!(known)), *known);
         }
-        assert_eq!(check(json!("OfALaterRelease")).unwrap(), Check::Claim);
+        assert_eq!(check(json!("OfALaterRelease")), Check::Claim);
         let reason = |reason| {
             let candidate = serde_json::from_value::<CandidateStatus>(json!({ "name": "iad", "reason": reason }));
             candidate.unwrap().reason
