@@ -3,6 +3,7 @@
 
 mod bench;
 mod cluster;
+mod comparison;
 mod compose;
 mod demo;
 mod emergency;

@@ -14,9 +14,8 @@ use crate::faults::HttpFaultProxy;
 use crate::lab::Lab;
 use crate::manifests::AccountName;
 use crate::proxy::{Pod, SITE_LABEL, ServiceProxy};
-use crate::servers::s3::S3Node;
 use crate::servers::{knot as knot_server, kube as kube_server, mysql, mysql_setup};
-use crate::state::{Account, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
+use crate::state::{Account, KnotNode, KubeNode, MysqlNode, NatsNode, S3Node, ValkeyNode};
 use crate::wall_clock::WallClock;
 
 /// Lifetime of the tokens in kubeconfig files.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_server_binaries::InstallError;
 
-use crate::process::ProcessName;
+use crate::process_name::ProcessName;
 
 /// An error while installing, starting, using or removing servers.
 #[derive(Debug, thiserror::Error)]

@@ -5,8 +5,9 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+pub(crate) use bloodraven_server_binaries::cache_dir;
 pub use bloodraven_server_binaries::files::write_private;
-pub(crate) use bloodraven_server_binaries::files::{cache_dir, create_dir, last_lines, read_text, remove_all};
+pub(crate) use bloodraven_server_binaries::files::{create_dir, last_lines, read_text, remove_all};
 
 use crate::error::LabError;
 

@@ -49,6 +49,7 @@ mod plan;
 mod ports;
 mod power;
 mod process;
+mod process_name;
 mod proxy;
 mod servers;
 mod shared_kube;
@@ -76,15 +77,14 @@ pub use http::{get as http_get, get_within as http_get_within};
 pub use lab::Lab;
 pub use leaks::{find_files_with, find_leak};
 pub use manifests::{AccountName, apply as apply_manifests};
-pub use options::{CacheImplementation, DRAGONFLY_VARIABLE, LabOptions, SiteOptions, SiteRole};
+pub use options::{CacheImplementation, DRAGONFLY_VARIABLE, LabOptions, S3Server, SiteOptions};
 pub use process::{ProcessName, ProcessState};
 pub use proxy::{SITE_LABEL, ServiceProxy};
 pub use servers::kube::{
     client as kube_client, is_ready as kube_is_ready, make_certificates as make_kube_certificates,
 };
 pub use servers::mysql_setup::{LocalServer, Source, connect};
-pub use servers::s3::{S3Node, S3Server};
-pub use state::{Account, Credentials, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
+pub use state::{Account, Credentials, KnotNode, KubeNode, MysqlNode, NatsNode, S3Node, SiteRole, ValkeyNode};
 pub use status::{LabStatus, ProcessStatus};
 pub use wait::{TimedOut, Wait, eventually};
 pub use wall_clock::WallClock;

@@ -5,23 +5,14 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bloodraven_server_binaries::Series;
-use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
+use crate::state::SiteRole;
 
 /// Maximum length of a lab name, because Unix socket paths are limited in length.
 const NAME_LENGTH: usize = 40;
 /// Set by `cargo xtask test`, which removes the shared servers after the last test.
 const SHARE_SERVERS_VARIABLE: &str = "BLOODRAVEN_SHARE_SERVERS";
-
-/// A site's role, as in `spec.sites[].role`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SiteRole {
-    /// The site can be promoted to primary.
-    PrimaryCandidate,
-    /// The site is only ever a replica.
-    DisasterRecovery,
-}
 
 /// The cache server implementation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +43,15 @@ impl CacheImplementation {
     pub fn any_dragonfly() -> Self {
         Self::real_dragonfly().unwrap_or(Self::StandIn)
     }
+}
+
+/// An implementation of S3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum S3Server {
+    /// `minio`.
+    Minio,
+    /// `weed`.
+    Seaweedfs,
 }
 
 /// One site of a lab.
@@ -92,7 +92,7 @@ pub struct LabOptions {
     /// Starts an authoritative name server that accepts signed updates (RFC 2136) for `example.com`.
     pub knot: bool,
     /// Starts an S3 server with one bucket.
-    pub s3: Option<crate::S3Server>,
+    pub s3: Option<S3Server>,
     /// Keeps the lab's files in the cache directory instead of in memory.
     pub on_disk: bool,
     /// Gives each MySQL server a file system of its own, for [`crate::Lab::lose_power`].

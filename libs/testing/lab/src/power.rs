@@ -7,8 +7,6 @@ use std::process::Command;
 use crate::error::LabError;
 use crate::files;
 use crate::install::run;
-use crate::lab::{Lab, run_blocking};
-use crate::process::{ProcessName, ProcessState};
 use crate::state::MysqlNode;
 
 /// The name of the directory at which a server's file system is mounted.
@@ -27,37 +25,6 @@ impl MysqlNode {
     }
 }
 
-impl Lab {
-    /// Whether this process may mount loop devices.
-    #[must_use]
-    pub fn can_lose_power() -> bool {
-        nix::unistd::geteuid().is_root() && Path::new("/dev/loop-control").exists()
-    }
-
-    /// Kills a site's server if it runs, and discards everything on its volume that was not synced. No other process may
-    /// have a file open there.
-    ///
-    /// # Errors
-    /// `Option` without [`crate::LabOptions::power_losses`]; otherwise if a command fails.
-    pub async fn lose_power(&self, site: &str) -> Result<(), LabError> {
-        let volume = self.site(site)?.volume().map(Path::to_owned);
-        let volume = volume.ok_or_else(|| LabError::Option {
-            option: "power_losses",
-            reason: "a power loss needs it".to_owned(),
-        })?;
-        let name = ProcessName::mysql(site);
-        if self.process_state(&name)? != ProcessState::Stopped {
-            self.kill(&name).await?;
-        }
-        run_blocking(move || {
-            run("python3", Command::new("python3").args(["-c", SHUT_DOWN]).arg(&volume))?;
-            run("umount", Command::new("umount").arg(&volume))?;
-            mount(&volume)
-        })
-        .await
-    }
-}
-
 /// Creates and mounts the server's file system, if it has one.
 pub(crate) fn create_volume(node: &MysqlNode) -> Result<(), LabError> {
     let Some(volume) = node.volume() else { return Ok(()) };
@@ -67,6 +34,13 @@ pub(crate) fn create_volume(node: &MysqlNode) -> Result<(), LabError> {
         "mkfs.ext4",
         Command::new("mkfs.ext4").arg("-q").arg(image).arg(IMAGE_SIZE),
     )?;
+    mount(volume)
+}
+
+/// Shuts the file system down without writing anything, and mounts it again.
+pub(crate) fn discard_unsynced(volume: &Path) -> Result<(), LabError> {
+    run("python3", Command::new("python3").args(["-c", SHUT_DOWN]).arg(volume))?;
+    run("umount", Command::new("umount").arg(volume))?;
     mount(volume)
 }
 

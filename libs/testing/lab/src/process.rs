@@ -2,7 +2,6 @@
 //! time, so that a recycled PID is never signalled. Children of the current process are reaped.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs::{self, OpenOptions};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
 use crate::files;
+pub use crate::process_name::ProcessName;
 use crate::wait::Wait;
 
 /// Time allowed for a killed process to leave the process table.
@@ -30,26 +30,6 @@ const RESTART_EXIT_CODE: i32 = 16;
 const PARENT_PID_VARIABLE: &str = "MYSQLD_PARENT_PID";
 /// The number of log lines included in an error.
 const TAIL_LINES: usize = 12;
-
-/// Names one process of a lab: `mysql-iad`, `nats-1`, `etcd`, `kube-apiserver`, `valkey-iad`, `knot`, `s3`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub enum ProcessName {
-    /// The MySQL server of a site.
-    Mysql(String),
-    /// A NATS server, numbered from 1.
-    Nats(u8),
-    /// The etcd server behind the Kubernetes API server.
-    Etcd,
-    /// The Kubernetes API server.
-    KubeApiserver,
-    /// The Valkey server of a site.
-    Valkey(String),
-    /// The name server.
-    Knot,
-    /// The S3 server.
-    S3,
-}
 
 /// The state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,34 +68,6 @@ pub(crate) struct ProcessId {
 /// Receives a child's exit status from the thread that reaps it.
 pub(crate) type ExitCell = Arc<Mutex<Option<ExitStatus>>>;
 
-impl ProcessName {
-    /// The MySQL server of `site`.
-    #[must_use]
-    pub fn mysql(site: &str) -> Self {
-        Self::Mysql(site.to_owned())
-    }
-
-    /// The Valkey server of `site`.
-    #[must_use]
-    pub fn valkey(site: &str) -> Self {
-        Self::Valkey(site.to_owned())
-    }
-}
-
-impl fmt::Display for ProcessName {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Mysql(site) => write!(formatter, "mysql-{site}"),
-            Self::Nats(number) => write!(formatter, "nats-{number}"),
-            Self::Etcd => formatter.write_str("etcd"),
-            Self::KubeApiserver => formatter.write_str("kube-apiserver"),
-            Self::Valkey(site) => write!(formatter, "valkey-{site}"),
-            Self::Knot => formatter.write_str("knot"),
-            Self::S3 => formatter.write_str("s3"),
-        }
-    }
-}
-
 impl FromStr for ProcessName {
     type Err = LabError;
 
@@ -145,12 +97,6 @@ impl FromStr for ProcessName {
             Some(_) if text == "kube-apiserver" => Ok(Self::KubeApiserver),
             Some(_) | None => Err(unknown()),
         }
-    }
-}
-
-impl From<ProcessName> for String {
-    fn from(name: ProcessName) -> Self {
-        name.to_string()
     }
 }
 

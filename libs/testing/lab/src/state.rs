@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
 use crate::files::{self, cache_dir};
-use crate::options::SiteRole;
 use crate::process::{ProcessId, ProcessSpec};
-use crate::servers::s3::S3Node;
 
 /// Name of the state file in a lab's directory.
 pub(crate) const STATE_FILE: &str = "lab.json";
@@ -19,6 +17,15 @@ pub(crate) const STATE_FILE: &str = "lab.json";
 const PASSWORD_BYTES: usize = 16;
 /// Name prefix of a lab's directory.
 const DIR_PREFIX: &str = "bloodraven-lab-";
+
+/// A site's role, as in `spec.sites[].role`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SiteRole {
+    /// The site can be promoted to primary.
+    PrimaryCandidate,
+    /// The site is only ever a replica.
+    DisasterRecovery,
+}
 
 /// The MySQL server of one site.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -90,6 +97,19 @@ pub struct KnotNode {
     pub socket: PathBuf,
     /// Log file.
     pub log: PathBuf,
+}
+
+/// The S3 server, which speaks plain HTTP.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct S3Node {
+    /// Listen address.
+    pub address: SocketAddr,
+    /// The name of its only bucket.
+    pub bucket: String,
+    /// The access key ID and the secret access key.
+    pub keys: Account,
+    /// The address of the file system behind [`crate::S3Server::Seaweedfs`].
+    pub(crate) filer: Option<SocketAddr>,
 }
 
 /// The Kubernetes API server and its etcd.

@@ -3,9 +3,8 @@
 use crate::error::LabError;
 use crate::install::Part;
 use crate::lab::{Lab, SharedKube};
-use crate::options::{CacheImplementation, LabOptions};
+use crate::options::{CacheImplementation, LabOptions, S3Server};
 use crate::process::ProcessId;
-use crate::servers::s3::S3Server;
 
 impl Lab {
     /// Starts the servers selected by `options` and waits until all are ready: replication is running, the first site

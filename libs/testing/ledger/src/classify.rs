@@ -2,7 +2,14 @@
 
 use mysql_async::{Error, IoError, ServerError};
 
-use crate::UnconfirmedKind;
+/// Why a write is not acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnconfirmedKind {
+    /// The server reported that the row was not committed.
+    Refused,
+    /// The outcome is unknown.
+    Unknown,
+}
 
 /// Server errors after which the row may still have been committed.
 ///

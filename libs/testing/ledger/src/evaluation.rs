@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::history::{AcknowledgedWrite, History, UnconfirmedKind};
+use crate::history::{AcknowledgedWrite, History};
 use crate::report::{DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport};
 use crate::table::{SurvivingRow, SurvivingTable};
-use crate::{LedgerError, MonotonicTime, ServerUuid, WriterNumber, outage, overlap};
+use crate::{LedgerError, MonotonicTime, ServerUuid, UnconfirmedKind, WriterNumber, outage, overlap};
 
 /// The maximum number of samples of gone writes, and of stolen writes.
 const MAX_SAMPLES: usize = 20;

@@ -1,22 +1,12 @@
 //! The recorded writes as plain values: the input to the evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use crate::MonotonicTime;
 use crate::ordered::Transaction;
-
-/// A server's `@@server_uuid`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ServerUuid(Arc<str>);
-
-/// The unique key of one write.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct WriteKey(Arc<str>);
+use crate::{MonotonicTime, ServerUuid, UnconfirmedKind, WriteKey};
 
 /// A writer of one run, from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,15 +35,6 @@ pub struct AcknowledgedWrite {
     pub sent: MonotonicTime,
     /// When the response arrived.
     pub acked: MonotonicTime,
-}
-
-/// Why a write is not acknowledged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnconfirmedKind {
-    /// The server reported that the row was not committed.
-    Refused,
-    /// The outcome is unknown.
-    Unknown,
 }
 
 /// A write the server did not acknowledge.
@@ -172,51 +153,6 @@ impl Activity {
         self.stopped.unwrap_or(self.last_seen).max(self.started)
     }
 }
-
-macro_rules! text_newtype {
-    ($name:ident) => {
-        impl $name {
-            /// Returns the value as a string.
-            #[must_use]
-            pub fn as_str(&self) -> &str {
-                &self.0
-            }
-        }
-
-        impl From<&str> for $name {
-            fn from(text: &str) -> Self {
-                Self(Arc::from(text))
-            }
-        }
-
-        impl From<String> for $name {
-            fn from(text: String) -> Self {
-                Self(Arc::from(text))
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.write_str(&self.0)
-            }
-        }
-
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.serialize_str(&self.0)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer).map(Self::from)
-            }
-        }
-    };
-}
-
-text_newtype!(ServerUuid);
-text_newtype!(WriteKey);
 
 #[cfg(test)]
 mod tests {

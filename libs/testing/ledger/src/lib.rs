@@ -61,6 +61,7 @@ mod display;
 mod error;
 mod evaluation;
 mod history;
+mod identifiers;
 mod load;
 mod options;
 mod order_report;
@@ -71,21 +72,23 @@ mod report;
 mod running;
 mod store;
 mod table;
+mod table_name;
+mod verdict;
 mod writer;
 
+pub use classify::UnconfirmedKind;
 pub use clock::MonotonicTime;
 pub use error::LedgerError;
 pub use evaluation::evaluate;
 pub use history::{
-    AcknowledgedWrite, Activity, ConnectFailure, History, ServerUuid, SessionNumber, UnconfirmedKind, UnconfirmedWrite,
-    WriteKey, WriterNumber,
+    AcknowledgedWrite, Activity, ConnectFailure, History, SessionNumber, UnconfirmedWrite, WriterNumber,
 };
+pub use identifiers::{ServerUuid, WriteKey};
 pub use load::load;
-pub use options::{Endpoint, Options, TableName};
+pub use options::{Endpoint, Options};
 pub use order_report::OrderReport;
-pub use report::{
-    DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport, report,
-    report_within,
-};
+pub use report::{DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport};
 pub use running::{Counts, Ledger, LedgerRun};
 pub use table::{DEFAULT_TIMEOUT, SurvivingRow, SurvivingTable, Survivor, connect, prepare, prepare_within, read};
+pub use table_name::TableName;
+pub use verdict::{report, report_within};

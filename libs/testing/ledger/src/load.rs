@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rusqlite::{Connection, Row};
 
-use crate::history::{AcknowledgedWrite, Activity, ConnectFailure, History, UnconfirmedKind, UnconfirmedWrite};
+use crate::classify::UnconfirmedKind;
+use crate::history::{AcknowledgedWrite, Activity, ConnectFailure, History, UnconfirmedWrite};
 use crate::store::Store;
 use crate::{LedgerError, MonotonicTime, ServerUuid, SessionNumber, TableName, WriteKey, WriterNumber};
 

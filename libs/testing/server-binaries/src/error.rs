@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::kube_version::{KUBERNETES_VARIABLE, OLDEST_MINOR};
+use crate::kube_version::InvalidKubernetesVersion;
 use crate::part::Part;
 
 /// An error while installing or locating a server.
@@ -33,15 +33,9 @@ pub enum InstallError {
         /// The part.
         part: Part,
     },
-    /// [`KUBERNETES_VARIABLE`] is not a supported version.
-    #[error(
-        "{KUBERNETES_VARIABLE} is {value:?}; set it to 1.{OLDEST_MINOR} or a later version, with or without the patch \
-         number"
-    )]
-    InvalidKubernetesVersion {
-        /// The variable's value.
-        value: String,
-    },
+    /// The selected Kubernetes version is not supported.
+    #[error(transparent)]
+    InvalidKubernetesVersion(#[from] InvalidKubernetesVersion),
     /// The requested part has not been installed by [`crate::install`].
     #[error("{part} is not installed ({missing} is missing); run `cargo xtask lab install`")]
     NotInstalled {
@@ -49,14 +43,6 @@ pub enum InstallError {
         part: Part,
         /// The first file that is missing.
         missing: PathBuf,
-    },
-    /// There is no part of this name.
-    #[error("unknown part {name}; valid parts: {}", known.join(", "))]
-    UnknownPart {
-        /// The name.
-        name: String,
-        /// The valid names.
-        known: Vec<String>,
     },
     /// An installation step failed for a reason other than a failed command.
     #[error("installing {part}: {reason}")]

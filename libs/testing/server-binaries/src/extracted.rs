@@ -8,13 +8,9 @@ use crate::apt::{self, PrivateApt};
 use crate::command::run;
 use crate::error::InstallError;
 use crate::files;
-use crate::mysql_lts::Series;
+use crate::mysql_lts::{MYSQL_VARIABLE, Series};
 use crate::part::Part;
 use crate::progress::Progress;
-
-/// The environment variable for testing other MySQL versions. Set it to the directory of a MySQL release (`bin/mysqld`,
-/// `lib/plugin`, `share`), or to `8.0` or `8.4` to download that version.
-pub const MYSQL_VARIABLE: &str = "BLOODRAVEN_MYSQL";
 
 /// The packages and files that make up a part.
 pub(crate) struct ExtractedPart {

@@ -3,22 +3,9 @@
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::error::InstallError;
-
-/// The directory that holds everything the lab downloads or builds: `$XDG_CACHE_HOME/bloodraven`, else
-/// `$HOME/.cache/bloodraven`, else `/var/tmp/bloodraven`.
-#[must_use]
-pub fn cache_dir() -> PathBuf {
-    let absolute = |name: &str| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    let base = absolute("XDG_CACHE_HOME").or_else(|| absolute("HOME").map(|home| home.join(".cache")));
-    base.unwrap_or_else(|| PathBuf::from("/var/tmp")).join("bloodraven")
-}
 
 /// Creates a directory and its parents.
 ///

@@ -1,12 +1,10 @@
 //! The Kubernetes version of the API server, kubectl and the node.
 
-use crate::error::InstallError;
-
 /// The environment variable for testing another Kubernetes version, such as `1.29` or `1.29.4`.
 pub const KUBERNETES_VARIABLE: &str = "BLOODRAVEN_KUBERNETES";
 const DEFAULT: &str = "1.34.3";
 /// The first release whose kube-proxy has the nftables mode, and that enables sidecar containers by default.
-pub(crate) const OLDEST_MINOR: u32 = 29;
+const OLDEST_MINOR: u32 = 29;
 
 /// A Kubernetes release, or a series that stands for its latest release.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,15 +13,22 @@ pub struct KubernetesVersion {
     minor: u32,
 }
 
+/// [`KUBERNETES_VARIABLE`] is not a supported version.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{KUBERNETES_VARIABLE} is {0:?}; set it to 1.{OLDEST_MINOR} or a later version, with or without the patch number"
+)]
+pub struct InvalidKubernetesVersion(String);
+
 impl KubernetesVersion {
     /// The version in [`KUBERNETES_VARIABLE`], else the default.
     ///
     /// # Errors
-    /// `InvalidKubernetesVersion`.
-    pub fn selected() -> Result<Self, InstallError> {
+    /// If the version is malformed or too old.
+    pub fn selected() -> Result<Self, InvalidKubernetesVersion> {
         let named = std::env::var_os(KUBERNETES_VARIABLE).filter(|value| !value.is_empty());
         let text = named.map_or_else(|| DEFAULT.to_owned(), |value| value.to_string_lossy().into_owned());
-        Self::parse(&text).ok_or(InstallError::InvalidKubernetesVersion { value: text })
+        Self::parse(&text).ok_or(InvalidKubernetesVersion(text))
     }
 
     /// The minor version: 29 for 1.29.4.

@@ -9,6 +9,7 @@
 //! else is built.
 
 mod apt;
+mod cache;
 mod command;
 mod conda;
 mod error;
@@ -29,15 +30,15 @@ mod template;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub use cache::cache_dir;
 pub use command::run;
 pub use error::InstallError;
-pub use extracted::{ExtractedTree, MYSQL_VARIABLE};
-pub use files::cache_dir;
+pub use extracted::ExtractedTree;
 pub use kube::KUBE_ASSETS_VARIABLE;
-pub use kube_version::{KUBERNETES_VARIABLE, KubernetesVersion};
-pub use mysql_lts::Series;
+pub use kube_version::{InvalidKubernetesVersion, KUBERNETES_VARIABLE, KubernetesVersion};
+pub use mysql_lts::{MYSQL_VARIABLE, Series};
 use package_file::PackageFile;
-pub use part::Part;
+pub use part::{Part, UnknownPart};
 pub use progress::{Progress, SilentProgress};
 pub use s3::{s3_server, seaweedfs};
 pub use template::{mysql_folders, mysql_template, mysql_template_of};

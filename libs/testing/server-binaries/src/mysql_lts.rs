@@ -8,10 +8,14 @@ use crate::error::InstallError;
 use crate::part::Part;
 use crate::progress::Progress;
 
+/// The environment variable for testing other MySQL versions. Set it to the directory of a MySQL release (`bin/mysqld`,
+/// `lib/plugin`, `share`), or to `8.0` or `8.4` to download that version.
+pub const MYSQL_VARIABLE: &str = "BLOODRAVEN_MYSQL";
+
 /// A release series.
 #[derive(Clone, Copy, Debug)]
 pub struct Series {
-    /// The value of [`MYSQL_VARIABLE`](crate::MYSQL_VARIABLE) that selects it instead of a directory.
+    /// The value of [`MYSQL_VARIABLE`] that selects it instead of a directory.
     name: &'static str,
     release: &'static str,
 }
@@ -30,7 +34,7 @@ impl Series {
 
     /// The series that the environment selects.
     pub(crate) fn selected() -> Option<Self> {
-        let named = std::env::var_os(crate::MYSQL_VARIABLE)?;
+        let named = std::env::var_os(MYSQL_VARIABLE)?;
         [Self::CHART, Self::OLDEST]
             .into_iter()
             .find(|series| named == series.name)

@@ -4,9 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::error::InstallError;
-use crate::files::cache_dir;
-use crate::kube_version::KubernetesVersion;
+use crate::cache::cache_dir;
+use crate::kube_version::{InvalidKubernetesVersion, KubernetesVersion};
 
 /// An independently installable part of the lab.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,7 +71,7 @@ impl Part {
     }
 
     /// The selected Kubernetes version, if the part depends on it.
-    pub(crate) fn kubernetes_version(self) -> Result<Option<KubernetesVersion>, InstallError> {
+    pub(crate) fn kubernetes_version(self) -> Result<Option<KubernetesVersion>, InvalidKubernetesVersion> {
         match self {
             Self::Kube | Self::Node => KubernetesVersion::selected().map(Some),
             Self::Mysql
@@ -104,17 +103,17 @@ impl fmt::Display for Part {
     }
 }
 
-impl FromStr for Part {
-    type Err = InstallError;
+/// There is no part of this name.
+#[derive(Debug, thiserror::Error)]
+#[error("unknown part {0}; valid parts: {known}", known = Part::ALL.map(|part| part.to_string()).join(", "))]
+pub struct UnknownPart(String);
 
-    fn from_str(text: &str) -> Result<Self, InstallError> {
-        Self::ALL
-            .into_iter()
-            .find(|part| part.to_string() == text)
-            .ok_or_else(|| InstallError::UnknownPart {
-                name: text.to_owned(),
-                known: Self::ALL.map(|part| part.to_string()).to_vec(),
-            })
+impl FromStr for Part {
+    type Err = UnknownPart;
+
+    fn from_str(text: &str) -> Result<Self, UnknownPart> {
+        let found = Self::ALL.into_iter().find(|part| part.to_string() == text);
+        found.ok_or_else(|| UnknownPart(text.to_owned()))
     }
 }
 

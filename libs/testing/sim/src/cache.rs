@@ -11,11 +11,11 @@ use bloodraven_ports::{
 use bloodraven_types::cache::{CacheEngine, CacheLink, CacheReport, CacheRole};
 use bloodraven_types::{Group, SiteName};
 
+use crate::disturbance::{CacheFault, DisturbanceKind};
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::network::Node;
 use crate::publication::failed;
-use crate::scenario::{CacheFault, DisturbanceKind};
 use crate::sites::known_site;
 use crate::world::{World, WorldState};
 

@@ -5,14 +5,12 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ReplicationSource;
 
-use crate::replica::Replica;
+use crate::replica::{NO_ACCOUNT, Replica};
 use crate::server::Server;
 use crate::statement::{Refusal, Statement};
 
 /// The lag of a new channel that has no predecessor to inherit it from.
 const DEFAULT_LAG: Duration = Duration::from_millis(5);
-/// The error of a receiver that is started without its account.
-pub(crate) const NO_ACCOUNT: &str = "Invalid (empty) username when attempting to connect to the source server";
 
 impl Server {
     /// Starts the receivers. Whether a receiver acknowledges is fixed when it starts.

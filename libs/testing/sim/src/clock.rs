@@ -6,7 +6,7 @@ use bloodraven_ports::Clock;
 use bloodraven_types::Timestamp;
 
 use crate::mutant::Mutant;
-use crate::processes::role::PROBER;
+use crate::process_names::PROBER;
 use crate::world::World;
 
 /// The clock of a world.

@@ -7,7 +7,7 @@ use bloodraven_ports::{DatabaseError, ReplicationSource, RoleLockAcquired};
 use crate::call::Call;
 use crate::mutant::Mutant;
 use crate::mysqld::Variable;
-use crate::processes::RESTORE;
+use crate::process_names::RESTORE;
 use crate::server::Server;
 use crate::statement::{Kind, Response, Statement, no_response_error, refused};
 use crate::world::WorldState;

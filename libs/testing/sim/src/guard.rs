@@ -7,14 +7,14 @@ use bloodraven_lease::sidecar::{GuardProbe, ServerProbe, ServerProbeError};
 use bloodraven_types::SiteName;
 
 use crate::blocking::GUARD_SESSION;
-use crate::invariant::Invariant;
+use crate::disturbance::{DisturbanceKind, ServerFault};
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::mysqld::{self, Variable};
-use crate::processes::sidecar_of;
-use crate::scenario::{DisturbanceKind, ServerFault};
+use crate::process_names::sidecar_of;
 use crate::server::{Link, Server};
 use crate::sites::{OUTSIDE, known_site};
+use crate::violation::Invariant;
 use crate::world::{Arrival, WorldState};
 
 /// Grace period for a newly started sidecar, which knows nothing about an unresponsive server.

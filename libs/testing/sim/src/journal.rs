@@ -8,9 +8,9 @@ use bloodraven_ports::PodRole;
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::{Command, EventReason, Fact, Phase, RunRef, SiteName, WriteLease};
 
-use crate::invariant::Violation;
 use crate::server::Transaction;
 use crate::statement::Kind;
+use crate::violation::Violation;
 
 /// The author of a write to the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

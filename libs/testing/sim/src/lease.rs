@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt};
 use crate::api::{ApiServer, LeaseWrite, WriteFault};
 use crate::journal::Event;
 use crate::mutant::Mutant;
-use crate::processes::role::{PROBER, PROMOTER};
+use crate::process_names::{PROBER, PROMOTER};
 use crate::store::{API_LATENCY, SimStore};
 use crate::world::{Arrival, Outcome, WorldState};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_types::{SiteName, Timestamp};
 
-use crate::invariant::AcknowledgedWrite;
+use crate::history::AcknowledgedWrite;
 use crate::server::Transaction;
 use crate::world::WorldState;
 

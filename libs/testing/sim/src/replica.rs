@@ -10,6 +10,9 @@ use bloodraven_types::ServerUuid;
 use crate::relay_files::RelayFiles;
 use crate::transaction::CommittedTransaction;
 
+/// The error of a receiver that is started without its account.
+pub(crate) const NO_ACCOUNT: &str = "Invalid (empty) username when attempting to connect to the source server";
+
 /// Network latency of a transaction between sites.
 const NETWORK_LATENCY: Duration = Duration::from_millis(1);
 

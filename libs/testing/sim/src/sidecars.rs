@@ -18,7 +18,7 @@ use futures::future::{Either, select};
 
 use crate::mutant::Mutant;
 use crate::network::Node;
-use crate::processes::role::{PROBER, sidecar_of};
+use crate::process_names::{PROBER, sidecar_of};
 use crate::sidecar_queue::SidecarQueue;
 use crate::world::{World, WorldState};
 

@@ -7,7 +7,7 @@ use bloodraven_ports::DatabaseError;
 use crate::call::{Call, CallOutcome};
 use crate::fault_point::FaultPoint;
 use crate::journal::Event;
-use crate::processes::PROBER;
+use crate::process_names::PROBER;
 use crate::server::{Link, Server};
 use crate::statement::{Kind, Response, no_response_error, refused};
 use crate::world::{Outcome, WorldState};

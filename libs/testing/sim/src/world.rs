@@ -14,22 +14,23 @@ use crate::bus_state::BusState;
 use crate::cache_servers::Caches;
 use crate::call::Call;
 use crate::contents::Contents;
-use crate::fault_point::Hook;
-use crate::invariant::{History, Invariant, Violation};
+use crate::disturbance::{DisturbanceKind, StartTime};
+use crate::fault_point::FaultPoint;
+use crate::history::History;
 use crate::journal::{Event, Journal};
 use crate::mutant::Mutant;
 use crate::mysqld;
 use crate::network::{Network, Node};
-use crate::processes::control::Control;
+use crate::process_control::Control;
 use crate::published::PublishedState;
 use crate::random::Random;
 use crate::restore_state::RestoreState;
-use crate::scenario::{DisturbanceKind, StartTime};
 use crate::server::{Server, Transaction};
 use crate::sidecar_queue::SidecarQueue;
 use crate::statement::{Fault, Kind, Response, Rule};
 use crate::time::{Stalled, VirtualTime};
 use crate::transaction::PendingCommit;
+use crate::violation::{Invariant, Violation};
 
 /// The maximum virtual duration of a simulation.
 const SIMULATION_TIME_LIMIT: Duration = Duration::from_secs(4 * 3600);
@@ -113,6 +114,15 @@ pub struct WorldState {
     pub(crate) hooks: Vec<Hook>,
     violations: Vec<Violation>,
 }
+
+/// An action that a test has registered at a fault point.
+pub(crate) struct Hook {
+    pub(crate) moment: FaultPoint,
+    pub(crate) skip: u32,
+    pub(crate) action: Option<Action>,
+}
+
+type Action = Box<dyn FnOnce(&mut WorldState) + Send>;
 
 /// The phase that triggers a disturbance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

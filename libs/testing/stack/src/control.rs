@@ -8,11 +8,13 @@ use futures::future::try_join_all;
 use nix::sys::signal::Signal;
 
 use crate::error::StackError;
+use crate::files;
 use crate::logs::{self, LogLine};
 use crate::process::{Plan, Process};
 use crate::program::Component;
 use crate::replicas::Replica;
 use crate::stack::{Slot, Stack};
+use crate::users::PasswordFile;
 
 impl Stack {
     /// Simulates a crash by killing all replicas of a controller.
@@ -101,6 +103,14 @@ impl Stack {
     /// If the controller is not running.
     pub fn resume(&self, program: Component) -> Result<(), StackError> {
         self.signal(program, |_| true, Signal::SIGCONT)
+    }
+
+    /// Replaces the password in a file, as an administrator would. The controllers reload it automatically.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn replace_password(&self, file: PasswordFile, password: &str) -> Result<(), StackError> {
+        files::write_private(&file.path(self.dir()), password)
     }
 
     /// The PIDs of a controller's running replicas.

@@ -29,6 +29,7 @@
 
 mod access;
 mod backup;
+mod cache_objects;
 pub mod certificates;
 mod control;
 mod emergency;

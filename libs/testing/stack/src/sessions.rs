@@ -1,4 +1,4 @@
-//! The stack's caches: their pods and Secret, and a test application that stores sessions in them.
+//! A test application that stores sessions in the stack's caches.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,17 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::{Lab, ProcessName, ProcessState, ServiceProxy, TimedOut, Wait};
-use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
-use kube::api::{Patch, PatchParams};
+use bloodraven_lab::{ProcessName, ProcessState, TimedOut, Wait};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, RedisError, cmd, pipe};
-use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::error::StackError;
-use crate::options::{CACHE_SECRET, StackOptions};
 use crate::stack::Stack;
 
 /// Time allowed for the last sessions to reach a replica.
@@ -61,26 +56,6 @@ pub struct SessionReport {
     pub kept: u64,
     /// The total time during which the client's writes failed.
     pub client_errors: Duration,
-}
-
-/// Creates the cache pods, Secret and Service proxy. Returns `None` if the lab has no caches.
-pub(crate) async fn prepare(lab: &Lab, options: &StackOptions) -> Result<Option<ServiceProxy>, StackError> {
-    if lab.valkey_nodes().is_empty() {
-        return Ok(None);
-    }
-    lab.create_cache_pods(&options.namespace, &options.group).await?;
-    let api: Api<Secret> = Api::namespaced(lab.kube_client("admin").await?, &options.namespace);
-    let secret = json!({
-        "apiVersion": "v1",
-        "kind": "Secret",
-        "metadata": { "name": CACHE_SECRET },
-        "stringData": { "password": lab.credentials().valkey.password },
-    });
-    let params = PatchParams::apply("bloodraven-stack").force();
-    api.patch(CACHE_SECRET, &params, &Patch::Apply(&secret))
-        .await
-        .map_err(|error| StackError::kube("creating the cache Secret", error))?;
-    Ok(Some(lab.cache_proxy(&options.namespace, &options.group).await?))
 }
 
 impl Stack {

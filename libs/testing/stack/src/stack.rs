@@ -12,6 +12,7 @@ use bloodraven_types::cache::CachePhase;
 use bloodraven_types::{Group, GroupKey};
 use futures::future::{join_all, try_join_all};
 
+use crate::cache_objects;
 use crate::error::StackError;
 use crate::files;
 use crate::gate::Gate;
@@ -23,7 +24,6 @@ use crate::network::Network;
 use crate::options::StackOptions;
 use crate::process::{Plan, Process};
 use crate::program::Component;
-use crate::sessions;
 use crate::storage::Archive;
 use crate::timeline;
 use crate::users;
@@ -110,7 +110,7 @@ impl Stack {
             .with_manifests(checkout.join("k8s/optional/group-credentials.yaml"));
         let lab = Box::pin(Lab::up(lab)).await?;
         lab.create_pods(&options.namespace, &options.group).await?;
-        let cache_proxy = sessions::prepare(&lab, &options).await?;
+        let cache_proxy = cache_objects::create(&lab, &options).await?;
         let lines = SiteLinks::start(&lab, &mut options).await?;
         let network = Network::start(&lab, &mut options).await?;
         let gates = start_gates(&lab, &mut options).await?;

@@ -8,7 +8,6 @@ use bloodraven_messages::v1::PARTS;
 use crate::error::StackError;
 use crate::files;
 use crate::program::Component;
-use crate::stack::Stack;
 
 /// The user who reads the stream, as `kubectl bloodraven runs` does.
 const STREAM_READER_USER: &str = "kubectl-bloodraven";
@@ -25,7 +24,7 @@ pub enum PasswordFile {
 }
 
 impl PasswordFile {
-    fn path(self, folder: &Path) -> PathBuf {
+    pub(crate) fn path(self, folder: &Path) -> PathBuf {
         folder.join(match self {
             Self::Controllers => "controllers.password".to_owned(),
             Self::Replication => "replication.password".to_owned(),
@@ -71,15 +70,5 @@ fn account(lab: &Lab, user: &str) -> Account {
         user: user.to_owned(),
         // With an empty password, the server rejects the login and names the user.
         password: password.cloned().unwrap_or_default(),
-    }
-}
-
-impl Stack {
-    /// Replaces the password in a file, as an administrator would. The controllers reload it automatically.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn replace_password(&self, file: PasswordFile, password: &str) -> Result<(), StackError> {
-        files::write_private(&file.path(self.dir()), password)
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::nodes::NodeLoss;
+use crate::nodes::ThreeNodes;
 
 /// The options of `cargo xtask bench`.
 #[derive(Debug, Args)]
@@ -161,4 +161,39 @@ pub enum BenchCache {
     None,
     /// Valkey.
     Valkey,
+}
+
+/// The options of `cargo xtask bench node-loss`.
+#[derive(Debug, Args)]
+pub struct NodeLoss {
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ThreeNodes,
+    /// Power losses for each case.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    pub runs: u16,
+    /// Measure only these cases.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub only: Vec<NodeLossCase>,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
+    /// The baseline's image. It is measured on a cluster of its own.
+    #[arg(long, value_name = "IMAGE", default_value = "bloodraven:baseline")]
+    pub baseline_image: String,
+}
+
+/// The cases of `cargo xtask bench node-loss`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum NodeLossCase {
+    /// `SemiSync`, with the default settings.
+    SemiSync,
+    /// `SemiSync`, with a `pollInterval` of 250 ms.
+    FastPolling,
+    /// `SemiSync`, and every controller's leader dies with the node.
+    SemiSyncWithLeaders,
+    /// `Async`, within the cooldown.
+    Async,
+    /// The same, and every controller's leader dies with the node.
+    AsyncWithLeaders,
 }

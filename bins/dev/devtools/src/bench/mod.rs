@@ -7,7 +7,6 @@
 pub(crate) mod backup;
 mod chart;
 mod clients;
-pub(crate) mod comparison;
 pub(crate) mod fleet;
 mod floor;
 mod orchestrator;

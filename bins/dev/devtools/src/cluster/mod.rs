@@ -15,11 +15,12 @@ mod writer;
 use std::path::Path;
 
 use anyhow::bail;
+use bloodraven_tasks::bench::NodeLoss;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_tasks::nodes::{NodeAction, NodeLoss, ThreeNodes};
+use bloodraven_tasks::nodes::{NodeAction, ThreeNodes};
 use bloodraven_tasks::{Workspace, cli};
 
-use crate::bench::comparison::compare;
+use crate::comparison::compare;
 use client::Client;
 use images::Images;
 use local::Cluster;

@@ -75,7 +75,7 @@ fn is_inherited(line: &str) -> bool {
 }
 
 /// The layer of the directory that contains the crate.
-pub(crate) fn layer_of(package: &Package) -> Option<&'static Layer> {
+fn layer_of(package: &Package) -> Option<&'static Layer> {
     let contains = |layer: &&Layer| layer.directories.iter().any(|directory| is_in(package, directory));
     LAYERS.iter().find(contains)
 }

@@ -11,9 +11,8 @@ const MAX_CYCLE_FILES: usize = 4;
 /// The imports of each file of a crate, as paths below the crate: `layers::check`.
 type Imports = BTreeMap<String, Vec<String>>;
 
-/// Reports a crate's oversized cycles of files and, if it `is_deployed`, all cycles of its top-level modules. `source` is its
-/// `src` directory.
-pub(crate) fn problems(name: &str, source: &Path, is_deployed: bool) -> anyhow::Result<Vec<String>> {
+/// Reports a crate's oversized cycles of files and all cycles of its top-level modules. `source` is its `src` directory.
+pub(crate) fn problems(name: &str, source: &Path) -> anyhow::Result<Vec<String>> {
     let mut files = Imports::new();
     // A crate may consist of tests.
     if source.is_dir() {
@@ -26,14 +25,12 @@ pub(crate) fn problems(name: &str, source: &Path, is_deployed: bool) -> anyhow::
             "{name}: {number} files form an import cycle (limit {MAX_CYCLE_FILES}); move the shared items to a separate file: {files}"
         )
     }));
-    if is_deployed {
-        // A binary's root exports nothing.
-        let root = std::fs::read_to_string(source.join("lib.rs")).unwrap_or_default();
-        found.extend(cycles(&top_level_imports(&files, &root)).into_iter().map(|cycle| {
-            let modules = cycle.join(", ");
-            format!("{name}: these modules import each other; move what they share into a module below them: {modules}")
-        }));
-    }
+    // A binary's root exports nothing.
+    let root = std::fs::read_to_string(source.join("lib.rs")).unwrap_or_default();
+    found.extend(cycles(&top_level_imports(&files, &root)).into_iter().map(|cycle| {
+        let modules = cycle.join(", ");
+        format!("{name}: these modules import each other; move what they share into a module below them: {modules}")
+    }));
     Ok(found)
 }
 

@@ -27,12 +27,7 @@ pub(crate) fn run(workspace: &Workspace) -> anyhow::Result<()> {
         let path = member.manifest_path.as_std_path();
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
         problems.extend(check::manifest_problems(&member.name, &text));
-        let is_deployed = check::layer_of(member).is_some_and(|layer| layer.name != table::DEVELOPMENT);
-        problems.extend(cycles::problems(
-            &member.name,
-            &path.with_file_name("src"),
-            is_deployed,
-        )?);
+        problems.extend(cycles::problems(&member.name, &path.with_file_name("src"))?);
     }
     if problems.is_empty() {
         println!("{} crates checked, no layering violations", graph.members().len());

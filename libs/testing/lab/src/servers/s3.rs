@@ -3,36 +3,13 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
-
 use crate::error::LabError;
 use crate::install::{s3_server, seaweedfs};
+use crate::options::S3Server;
 use crate::ports::PortPlan;
 use crate::process::{ProcessName, ProcessSpec};
-use crate::state::Account;
+use crate::state::{Account, S3Node};
 use crate::{files, http};
-
-/// An implementation of S3.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum S3Server {
-    /// `minio`.
-    Minio,
-    /// `weed`.
-    Seaweedfs,
-}
-
-/// The S3 server, which speaks plain HTTP.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct S3Node {
-    /// Listen address.
-    pub address: SocketAddr,
-    /// The name of its only bucket.
-    pub bucket: String,
-    /// The access key ID and the secret access key.
-    pub keys: Account,
-    /// The address of the file system behind [`S3Server::Seaweedfs`].
-    filer: Option<SocketAddr>,
-}
 
 pub(crate) fn plan(server: S3Server, lab_dir: &Path, ports: &mut PortPlan) -> Result<(S3Node, ProcessSpec), LabError> {
     let (name, host) = (ProcessName::S3, Ipv4Addr::LOCALHOST.into());

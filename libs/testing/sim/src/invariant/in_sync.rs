@@ -10,10 +10,10 @@ use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, Phase, SiteName};
 
-use super::history::{RoleLockGrant, Term};
-use super::{AcknowledgedWrite, Invariant};
+use super::Invariant;
 use crate::call::Call;
-use crate::processes::PROBER;
+use crate::history::{AcknowledgedWrite, RoleLockGrant, Term};
+use crate::process_names::PROBER;
 use crate::server::{Link, Server, Transaction};
 use crate::statement::Statement;
 use crate::transaction::Change;

@@ -13,7 +13,7 @@ use bloodraven_types::{Group, LeaseEpoch, LeaseState, SiteName, SiteRole, WriteL
 
 use super::Invariant;
 use crate::call::Call;
-use crate::processes::{PROBER, sidecar_of};
+use crate::process_names::{PROBER, sidecar_of};
 use crate::server::{Link, Server};
 use crate::world::{World, WorldState};
 

@@ -10,15 +10,12 @@
 mod cache;
 mod completion;
 mod contents;
-mod history;
 mod in_sync;
 mod lease;
 mod record;
 mod restore;
 mod statement;
-mod violation;
 
+pub use crate::violation::{Invariant, Violation};
 pub use completion::{COMPLETION_TIMEOUT, Expectation};
-pub(crate) use history::{AcknowledgedWrite, History, StalePass};
 pub use lease::LEASE_RECOVERY_TIMEOUT;
-pub use violation::{Invariant, Violation};

@@ -13,7 +13,7 @@ use bloodraven_types::{
 };
 
 use super::Invariant;
-use crate::processes::{PROBER, RESTORE, STALE_PLANNERS, TOPOLOGY_MANAGER};
+use crate::process_names::{PROBER, RESTORE, STALE_PLANNERS, TOPOLOGY_MANAGER};
 use crate::world::WorldState;
 
 /// How much older than its commit a step may be. Covers request latency and the record's whole-second timestamps.

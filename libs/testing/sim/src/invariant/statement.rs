@@ -12,7 +12,7 @@ use bloodraven_types::{Phase, SiteName};
 use super::Invariant;
 use crate::call::Call;
 use crate::mysqld::MAX_CONNECTIONS;
-use crate::processes::{RESTORE, TOPOLOGY_MANAGER};
+use crate::process_names::{RESTORE, TOPOLOGY_MANAGER};
 use crate::server::{Link, Server};
 use crate::statement::Kind;
 use crate::world::WorldState;

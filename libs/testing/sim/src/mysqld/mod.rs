@@ -1,4 +1,4 @@
-//! A model of mysqld's sessions, metadata locks, global variables and transactions, in virtual time. `tests/mysqld`
+//! A model of mysqld's sessions, metadata locks, global variables and transactions, in virtual time. `tests/real`
 //! runs the same statements against this model and a real server.
 //!
 //! ```text

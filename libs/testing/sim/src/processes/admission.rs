@@ -9,8 +9,8 @@ use bloodraven_types::hold::DeploymentHold;
 use futures::StreamExt;
 use uuid::Uuid;
 
+use super::context::ProcessContext;
 use super::groups::versions;
-use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::world::World;
 

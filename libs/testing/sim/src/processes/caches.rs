@@ -13,7 +13,7 @@ use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 use futures::{FutureExt, StreamExt};
 
-use super::role::ProcessContext;
+use super::context::ProcessContext;
 use super::{commands, groups};
 use crate::bus::Inbox;
 use crate::cache::SimCaches;

@@ -15,7 +15,7 @@ use bloodraven_types::{Command, Fact, RunRef};
 use futures::StreamExt;
 use futures::future::ready;
 
-use super::role::ProcessContext;
+use super::context::ProcessContext;
 use super::writer::deliveries;
 use crate::bus::{Body, Inbox, SimBus};
 use crate::clock::SimClock;

@@ -7,8 +7,8 @@ use bloodraven_ports::{NodeTaints, PublicationError, TaintOutcome};
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::FutureExt;
 
+use super::context::ProcessContext;
 use super::groups::{manage_group, watch_events};
-use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::publication::SimPublication;
 

@@ -4,12 +4,11 @@
 mod admission;
 mod caches;
 mod commands;
-pub(crate) mod control;
+mod context;
 mod groups;
 mod labels;
 mod process;
 mod restore;
-pub(crate) mod role;
 mod sidecar;
 mod stale_planner;
 mod topology;
@@ -25,21 +24,23 @@ use bloodraven_types::SiteName;
 use futures::future::{Either, LocalBoxFuture, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 
+pub use crate::process_names::{
+    ADMISSION, DRAGONFLY_PROMOTER, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, RESTORE, STATUS_WRITER,
+    TOPOLOGY_MANAGER,
+};
 pub use admission::SimHolds;
 pub use commands::execute;
-pub use role::{
-    ADMISSION, DRAGONFLY_PROMOTER, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, Plan, RESTORE,
-    STATUS_WRITER, TOPOLOGY_MANAGER,
-};
+pub use context::Plan;
 pub use writer::SimRecordWriter;
 
 use crate::bus::{Inbox, Subscription};
 use crate::cache::SimCaches;
+use crate::process_names::{STALE_PLANNERS, sidecar_of};
 use crate::random::Random;
 use crate::world::World;
 use commands::SimTopologyManager;
+use context::ProcessContext;
 use process::Process;
-pub(crate) use role::{ProcessContext, STALE_PLANNERS, sidecar_of};
 
 /// The processes of a deployment.
 pub struct Processes {

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 
-use super::control::Control;
-use super::role::{ProcessContext, RESTORE, STALE_PLANNERS};
+use super::context::ProcessContext;
 use crate::bus::Inbox;
 use crate::journal::Event;
+use crate::process_control::{Control, process_of};
+use crate::process_names::{RESTORE, STALE_PLANNERS};
 use crate::time::Sleep;
 use crate::world::{World, WorldState};
 
@@ -197,6 +198,14 @@ impl World {
 }
 
 impl WorldState {
+    pub(crate) fn control(&self, name: &str) -> Option<&Control> {
+        self.processes.get(process_of(name))
+    }
+
+    pub(crate) fn control_mut(&mut self, name: &str) -> Option<&mut Control> {
+        self.processes.get_mut(process_of(name))
+    }
+
     /// Crashes a process after `awaits` more awaits. It restarts after a delay.
     pub fn crash_process(&mut self, name: &str, awaits: u64) {
         if let Some(control) = self.control_mut(name) {

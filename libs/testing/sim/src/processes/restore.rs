@@ -17,8 +17,8 @@ use futures::StreamExt;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::context::ProcessContext;
 use super::groups;
-use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::clock::SimClock;
 use crate::database::SimSession;

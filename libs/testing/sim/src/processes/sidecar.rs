@@ -17,7 +17,7 @@ use bloodraven_types::{LeaseEpoch, MonotonicTime, SiteName};
 use futures::FutureExt;
 use futures::stream::unfold;
 
-use super::role::ProcessContext;
+use super::context::ProcessContext;
 use crate::blocking::SIDECAR_SESSION;
 use crate::clock::SimClock;
 use crate::mutant::Mutant;

@@ -10,8 +10,8 @@ use bloodraven_group::primary;
 use bloodraven_reconcile::repair::reclone;
 use bloodraven_types::{Group, SiteSpec, SiteState};
 
-use super::role::ProcessContext;
-use crate::invariant::StalePass;
+use super::context::ProcessContext;
+use crate::history::StalePass;
 use crate::step_context::SimContext;
 use crate::world::WorldState;
 

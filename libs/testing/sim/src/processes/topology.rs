@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::commands;
+use super::context::ProcessContext;
 use super::groups::{manage_group, watch_events};
-use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::journal::Event;
 use crate::mutant::Mutant;

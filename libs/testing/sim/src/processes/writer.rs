@@ -14,12 +14,13 @@ use bloodraven_types::{Group, SiteName, SiteState};
 use futures::future::{pending, ready};
 use futures::{FutureExt, Stream, StreamExt, stream};
 
-use super::role::{ProcessContext, TOPOLOGY_MANAGER};
+use super::context::ProcessContext;
 use crate::bus::{Body, Inbox, SimBus};
 use crate::clock::SimClock;
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::network::Node;
+use crate::process_names::TOPOLOGY_MANAGER;
 use crate::store::SimStore;
 use crate::world::World;
 

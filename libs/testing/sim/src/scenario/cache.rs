@@ -6,11 +6,11 @@ use std::time::Duration;
 use bloodraven_types::Phase;
 use bloodraven_types::enums::OnSyncTimeout;
 
-use super::disturbance::{CacheFault, Disturbance, DisturbanceKind, ProcessFault, StartTime};
 use super::script::{ScenarioKind, Script, random_duration};
 use crate::cache::TakeoverFault;
+use crate::disturbance::{CacheFault, Disturbance, DisturbanceKind, ProcessFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
-use crate::processes::{DRAGONFLY_PROMOTER, STATUS_WRITER};
+use crate::process_names::{DRAGONFLY_PROMOTER, STATUS_WRITER};
 use crate::random::Random;
 
 impl Script {

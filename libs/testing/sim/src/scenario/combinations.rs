@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bloodraven_types::Phase;
 
-use super::disturbance::{Disturbance, DisturbanceKind, ProcessFault, ServerFault, StartTime};
+use crate::disturbance::{Disturbance, DisturbanceKind, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
-use crate::processes::{FENCER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER};
+use crate::process_names::{FENCER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER};
 use crate::random::Random;
 use crate::statement::{Applied, Fault, Kind};
 

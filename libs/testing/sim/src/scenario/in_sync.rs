@@ -9,17 +9,19 @@ use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Phase, SiteName};
 
-use super::disturbance::{Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::lease::{
     LeaseScenarioConfig, additional_fault, cuts, links_from_controllers, links_from_replicas, random_primary_loss,
     sidecar,
 };
 use super::script::{ScenarioKind, Script, one_of};
 use super::service::FOREVER;
+use crate::disturbance::{Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::invariant::Invariant;
 use crate::network::Node;
-use crate::processes::{LAG_WATCHER, PROBER, PROMOTER, STALE_PLANNERS, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
+use crate::process_names::{
+    LAG_WATCHER, PROBER, PROMOTER, STALE_PLANNERS, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of,
+};
 use crate::random::Random;
 use crate::sites::known_site;
 use crate::statement::{Applied, Fault, Kind};

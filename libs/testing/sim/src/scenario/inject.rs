@@ -14,13 +14,13 @@ use bloodraven_types::{
 };
 use uuid::Uuid;
 
-use super::disturbance::{ApiFault, CacheFault, DisturbanceKind, ObjectChange, ProcessFault, ServerFault};
 use crate::bus::Body;
+use crate::disturbance::{ApiFault, CacheFault, DisturbanceKind, ObjectChange, ProcessFault, ServerFault};
 use crate::fixture::{SOURCE, sidecar_spec, uuid_of};
 use crate::journal::Event;
 use crate::mysqld::MAX_CONNECTIONS;
 use crate::network::Node;
-use crate::processes::sidecar_of;
+use crate::process_names::sidecar_of;
 use crate::server::{Application, Link, Replica, Server};
 use crate::statement::Rule;
 use crate::world::WorldState;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bloodraven_types::SiteName;
 use bloodraven_types::enums::EmergencyPhase;
 
-use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::script::{ScenarioKind, Script, one_of, random_work};
+use crate::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::network::Node;
-use crate::processes::{LAG_WATCHER, PROBER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
+use crate::process_names::{LAG_WATCHER, PROBER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
 use crate::random::Random;
 
 /// Start of the fault window.

@@ -8,7 +8,6 @@
 
 mod cache;
 mod combinations;
-mod disturbance;
 mod handover;
 mod in_sync;
 mod inject;
@@ -21,7 +20,7 @@ mod shrink;
 mod standby;
 mod trace;
 
-pub use disturbance::{
+pub use crate::disturbance::{
     ApiFault, CacheFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime,
 };
 pub use in_sync::InSyncConfig;

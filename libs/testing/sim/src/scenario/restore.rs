@@ -5,11 +5,11 @@ use std::time::Duration;
 use bloodraven_group::restore;
 use bloodraven_reconcile::restore::record;
 
-use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::script::{ScenarioKind, Script, one_of, random_work};
+use crate::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::network::Node;
-use crate::processes::{RESTORE, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
+use crate::process_names::{RESTORE, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
 use crate::random::Random;
 use crate::restore_state::RESTORE_OPERATION;
 use crate::statement::{Applied, Fault, Kind};

@@ -8,14 +8,14 @@ use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::group::ClaimKind;
 
 use super::combinations::random_scenario;
-use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::in_sync::InSyncConfig;
 use super::lease::LeaseScenarioConfig;
 use crate::api::WriteFault;
+use crate::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::mutant::Mutant;
 use crate::network::Node;
-use crate::processes::{
+use crate::process_names::{
     ADMISSION, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, STATUS_WRITER, TOPOLOGY_MANAGER,
 };
 use crate::random::Random;

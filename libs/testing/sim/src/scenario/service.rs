@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bloodraven_types::{Phase, SiteName};
 
-use super::disturbance::{Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::lease::{
     FAULT_WINDOW_START, cuts, links_from_controllers, links_from_replicas, primary_on_promises, sidecar,
 };
 use super::script::{ScenarioKind, Script};
+use crate::disturbance::{Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::network::Node;
-use crate::processes::{PUBLISHER, sidecar_of};
+use crate::process_names::{PUBLISHER, sidecar_of};
 use crate::random::Random;
 
 /// Longer than any simulation.

@@ -15,13 +15,13 @@ use bloodraven_types::annotation::CUTOVER;
 use bloodraven_types::source::{CutoverRequest, CutoverState, SourceSpec, SourceState};
 use bloodraven_types::{ConfigDuration, SiteName};
 
-use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::handover::Command;
 use super::script::{ScenarioKind, Script, one_of, random_duration};
+use crate::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use crate::fixture::{address, uuid_of};
 use crate::invariant::Invariant;
 use crate::network::Node;
-use crate::processes::{STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
+use crate::process_names::{STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
 use crate::random::Random;
 use crate::server::{Link, Replica, Server};
 use crate::sites::{OUTSIDE, PEER, SOURCE, TARGET};

@@ -37,7 +37,7 @@ use self::objects::Objects;
 use self::one_group::OneGroup;
 use self::usage::{Cost, Usage};
 use super::block_on;
-use super::comparison::{Release, compare};
+use crate::comparison::{Release, compare};
 
 /// How long the whole fleet may take to reach a state.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(900);

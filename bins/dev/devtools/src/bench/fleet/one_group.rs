@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::SETTLING_PERIOD;
 use super::objects::Objects;
 use super::usage::{MILLISECONDS_PER_TICK, parse_ticks, round};
-use crate::bench::comparison::Release;
+use crate::comparison::Release;
 
 /// What `performance_schema_digests_size` is on a server with default settings. The lab's small servers would choose less.
 const DIGESTS: usize = 10_000;

@@ -23,8 +23,8 @@ use serde::Serialize;
 use self::drivers::{Application, DRIVERS, Pooling, run_sysbench};
 use super::block_on;
 use super::clients::{Probe, create_probe_table};
-use super::comparison::Release;
 use super::switchover::{HOME, REMOTE};
+use crate::comparison::Release;
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 

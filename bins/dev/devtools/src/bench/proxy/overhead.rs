@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::drivers::{number_after, run_sysbench};
 use super::{fail_over, median, stack_options, start};
 use crate::bench::block_on;
-use crate::bench::comparison::{Release, compare};
+use crate::comparison::{Release, compare};
 
 /// The connections that send queries. The others stay idle, like most of a pool.
 const ACTIVE_CONNECTIONS: u32 = 16;

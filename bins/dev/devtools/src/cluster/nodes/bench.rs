@@ -3,7 +3,7 @@
 //! A NATS server always dies with the node. `Async` is measured within the cooldown, and `SemiSync` outside it.
 
 use anyhow::{Context, ensure};
-use bloodraven_tasks::nodes::{NodeLoss, NodeLossCase};
+use bloodraven_tasks::bench::{NodeLoss, NodeLossCase};
 use bloodraven_types::components::CONTROLLERS;
 use bloodraven_types::enums::Durability;
 use clap::ValueEnum as _;

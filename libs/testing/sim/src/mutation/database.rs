@@ -8,9 +8,9 @@ use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
 
-use super::Mutant;
 use crate::database::STATEMENT_TIMEOUT;
-use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER, RESTORE, TOPOLOGY_MANAGER};
+use crate::mutant::Mutant;
+use crate::process_names::{FENCER, LAG_WATCHER, PROBER, PROMOTER, RESTORE, TOPOLOGY_MANAGER};
 use crate::scenario::ScenarioKind;
 use crate::statement::{Kind, Response, Statement, refused};
 use crate::world::WorldState;

@@ -69,7 +69,7 @@ pub(crate) fn compare<T: Serialize>(
     let text = serde_json::to_string_pretty(&compared)? + "\n";
     print!("{text}");
     if let Some(path) = &options.json {
-        super::write(path, &text)?;
+        std::fs::write(path, &text).with_context(|| format!("writing {}", path.display()))?;
     }
     Ok(current)
 }

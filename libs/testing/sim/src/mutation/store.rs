@@ -9,9 +9,9 @@ use bloodraven_types::{
     Command, ConfigDuration, EmergencyFailover, Group, Outcome, Phase, PlannedFailover, Reason, Timestamp, annotation,
 };
 
-use super::Mutant;
 use crate::api::Change;
-use crate::processes::{FENCER, PROMOTER, PUBLISHER};
+use crate::mutant::Mutant;
+use crate::process_names::{FENCER, PROMOTER, PUBLISHER};
 use crate::world::WorldState;
 
 impl WorldState {

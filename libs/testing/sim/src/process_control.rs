@@ -3,8 +3,7 @@
 use std::task::Waker;
 use std::time::Duration;
 
-use super::role::{PROBER, TOPOLOGY_MANAGER};
-use crate::world::WorldState;
+use crate::process_names::{PROBER, TOPOLOGY_MANAGER};
 
 /// The fault state of a process.
 #[derive(Debug, Default)]
@@ -25,16 +24,6 @@ pub(crate) struct Control {
 }
 
 /// Maps an actor to its process. The prober runs inside the topology manager and crashes with it.
-fn process_of(name: &str) -> &str {
+pub(crate) fn process_of(name: &str) -> &str {
     if name == PROBER { TOPOLOGY_MANAGER } else { name }
-}
-
-impl WorldState {
-    pub(crate) fn control(&self, name: &str) -> Option<&Control> {
-        self.processes.get(process_of(name))
-    }
-
-    pub(crate) fn control_mut(&mut self, name: &str) -> Option<&mut Control> {
-        self.processes.get_mut(process_of(name))
-    }
 }

@@ -4,10 +4,6 @@
 //! therefore knows nothing about mutants, and none can be left enabled by accident: a world has a mutant only if one is
 //! set explicitly.
 
-mod database;
-mod in_sync;
-mod store;
-
 use std::fmt;
 
 macro_rules! mutants {

@@ -8,7 +8,7 @@ use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 
 use crate::api::WriteFault;
-use crate::cache::TakeoverFault;
+use crate::cache_servers::TakeoverFault;
 use crate::network::Node;
 use crate::statement::{Fault, Kind};
 use crate::work::Work;

@@ -1,13 +1,8 @@
-//! The names of the processes, and the context that each runs with.
-
-use std::ops::RangeInclusive;
-use std::time::Duration;
+//! The names of the simulated processes.
 
 use bloodraven_types::SiteName;
 
-use crate::random::Random;
 use crate::sites::{PEER, SOURCE, TARGET, known_site};
-use crate::world::World;
 
 /// The status writer's process.
 pub const STATUS_WRITER: &str = "status-writer";
@@ -41,42 +36,5 @@ pub(crate) fn sidecar_of(site: &SiteName) -> &'static str {
         Some(TARGET) => "sidecar-pdx",
         Some(PEER) => "sidecar-ord",
         Some(_) | None => "sidecar-lax",
-    }
-}
-
-/// Options for running the processes.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    /// How long a process takes to start again.
-    pub restart: RangeInclusive<Duration>,
-    /// The pause between client writes; `None` disables clients.
-    pub client_pause: Option<RangeInclusive<Duration>>,
-    /// Whether clients keep writing at full rate while the record is unchanged.
-    pub writes_at_full_rate: bool,
-    /// Whether the topology manager repoints replicas and repairs sites while no run holds the claim.
-    pub converges: bool,
-    /// Whether a worker for restores runs.
-    pub restores: bool,
-}
-
-/// The context of one process.
-#[derive(Clone)]
-pub(crate) struct ProcessContext {
-    pub(crate) world: World,
-    pub(crate) plan: Plan,
-    pub(crate) random: Random,
-    pub(crate) name: &'static str,
-}
-
-impl Default for Plan {
-    /// No client writes.
-    fn default() -> Self {
-        Self {
-            restart: Duration::from_millis(5)..=Duration::from_millis(1500),
-            client_pause: None,
-            writes_at_full_rate: false,
-            converges: false,
-            restores: false,
-        }
     }
 }

@@ -7,8 +7,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::{ClaimKind, SemiSyncInForce};
 use bloodraven_types::{Group, GroupStatus, SiteName, SiteState};
 
-use super::Mutant;
-use crate::processes::{PROBER, PROMOTER, STATUS_WRITER};
+use crate::mutant::Mutant;
+use crate::process_names::{PROBER, PROMOTER, STATUS_WRITER};
 use crate::statement::{Response, Statement};
 use crate::world::WorldState;
 
