@@ -33,7 +33,7 @@
 //!
 //! Like the server, the parser accepts UUIDs with or without dashes or in braces, in upper or lower case. They are
 //! printed in lower case with dashes. [`parse_uuid`] does the same for `@@server_uuid`. This behaviour was compared
-//! with MySQL 9.7.4, and `tests/server.rs` repeats the comparison.
+//! with MySQL 9.7.4, and `tests/real.rs` repeats the comparison.
 //!
 //! This crate uses no clock, socket, randomness or async.
 

@@ -58,23 +58,6 @@ impl Count {
     }
 }
 
-/// The test targets that need real servers, in addition to those whose name starts with `e2e`.
-pub(crate) const SERVER_TARGETS: [&str; 13] = [
-    "real",
-    "lab",
-    "server",
-    "kube",
-    "mysql",
-    "mysqld",
-    "nats",
-    "valkey",
-    "knot",
-    "faults",
-    "delivery",
-    "outages",
-    "permissions",
-];
-
 /// Name prefixes of tests with an external dependency, and the environment variable that provides it. These tests are
 /// marked `#[ignore]`: they count as skipped unless the variable is set.
 const EXTERNAL_DEPENDENCIES: [(&str, &str); 4] = [
@@ -106,7 +89,7 @@ pub(crate) fn skip_reason(line: &str) -> Option<&str> {
 
 /// Whether a test target of this name needs real servers.
 pub(crate) fn needs_servers(target: &str) -> bool {
-    SERVER_TARGETS.contains(&target) || target.starts_with("e2e")
+    target == "real" || target.starts_with("e2e")
 }
 
 /// The names of the workspace's test targets for which `wanted` holds.
@@ -153,9 +136,9 @@ mod tests {
 
     use super::*;
 
-    /// Every test target that starts servers is listed, so that it never runs with the unit tests.
+    /// Every test target that starts servers is recognised by its name, so that it never runs with the unit tests.
     #[test]
-    fn server_test_targets_are_listed() {
+    fn server_test_targets_are_named() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         let mut unknown = Vec::new();
         for member in dirs(&root.join("libs"))
@@ -182,10 +165,7 @@ mod tests {
                 }
             }
         }
-        assert!(
-            unknown.is_empty(),
-            "add these to SERVER_TARGETS and .config/nextest.toml: {unknown:?}"
-        );
+        assert!(unknown.is_empty(), "move these into a target named real: {unknown:?}");
     }
 
     /// A plain `cargo test` runs exactly the test targets that need no server.
@@ -200,6 +180,32 @@ mod tests {
         // The harness captures only what the macros print.
         let note = "note: `cargo xtask test` also runs the simulation and the tests on real servers";
         writeln!(std::io::stderr(), "{note}").unwrap();
+    }
+
+    /// No unit test is in a library or binary whose manifest turns its tests off.
+    #[test]
+    fn every_unit_test_is_built() {
+        fn has_tests(path: &Path) -> bool {
+            let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+            entries.any(|entry| has_tests(&entry.path()))
+                || std::fs::read_to_string(path).is_ok_and(|text| text.contains("test]") || text.contains("::test("))
+        }
+        let metadata = cargo_metadata::MetadataCommand::new().no_deps().exec().unwrap();
+        for package in &metadata.packages {
+            let directory = |target: &cargo_metadata::Target| target.src_path.with_file_name("");
+            let targets = package.targets.iter();
+            for target in targets.filter(|target| !target.test && (target.is_lib() || target.is_bin())) {
+                // A binary beside a library has only its own file.
+                let mut built = package.targets.iter().filter(|other| other.test);
+                let is_shared = built.any(|other| directory(other) == directory(target));
+                let sources = if is_shared {
+                    target.src_path.clone()
+                } else {
+                    directory(target)
+                };
+                assert!(!has_tests(sources.as_std_path()), "remove `test = false` for {sources}");
+            }
+        }
     }
 
     fn dirs(dir: &Path) -> Vec<PathBuf> {

@@ -4,7 +4,7 @@
 //! build binaries ─► install the lab ─► unit and property tests ─► documentation examples ─► simulation ─► real servers
 //! ```
 //!
-//! Tests on real servers are identified by their target's name ([`level::SERVER_TARGETS`]); all others are unit or
+//! Tests on real servers are identified by their target's name ([`level::needs_servers`]); all others are unit or
 //! property tests. The long tests run only on request. A failing level does not stop the next one. The results
 //! of tests that use a ledger (`one_writer`) are printed as a table.
 
@@ -23,6 +23,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use bloodraven_server_binaries::Part;
 use bloodraven_tasks::cli::{Level, Test};
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{LongTests, SITUATIONS_VARIABLE, Workspace};
 pub(crate) use level::{Count, Selection};
 use level::{LEVELS, title};
@@ -61,7 +62,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Test) -> anyhow::Result<()> {
 
 /// Runs the selected levels in order.
 fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Level, Count)>, LongTests)> {
-    let levels: Vec<Level> = LEVELS
+    let mut levels: Vec<Level> = LEVELS
         .into_iter()
         .filter(|level| options.level.is_empty() || options.level.contains(level))
         .collect();
@@ -91,14 +92,29 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         changed: changed.as_deref(),
         programs: &programs,
     };
-    let mut counts = Vec::new();
+    let is_simulation_beside =
+        long != LongTests::None && options.filter.is_none() && on_servers && levels.contains(&Level::Simulation);
+    if is_simulation_beside {
+        // That level then only waits for the runs that are left.
+        levels.sort_by_key(|level| *level == Level::Simulation);
+    }
+    let (mut counts, mut background) = (Vec::new(), None);
     for level in levels {
         println!("\n== {} ==", title(level));
+        if is_simulation_beside && level == Level::Lab {
+            background = Some(simulation::start_in_background(workspace, long)?);
+        }
         let started = Instant::now();
         let count = match level {
             Level::Unit | Level::Lab if nextest => nextest::run(workspace, level, selection),
             Level::Unit | Level::Lab | Level::Doc => cargo_test::run(workspace, level, selection),
-            Level::Simulation => simulation::run(workspace, selection),
+            Level::Simulation => match background.take() {
+                Some(runs) => {
+                    let _heartbeat = Heartbeat::begin("running simulations");
+                    runs.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                }
+                None => simulation::run(workspace, selection),
+            },
         };
         if level == Level::Lab {
             helper::prune_labs(workspace)?;

@@ -10,13 +10,14 @@ use bloodraven_tasks::cli::Level;
 use bloodraven_tasks::heartbeat::{Heartbeat, run_with_heartbeat};
 use serde::Deserialize;
 
-use super::level::{
-    Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, needs_servers, provided, test_targets,
-};
+use super::level::{Count, Selection, ignore_reason, is_provided, needs_servers, provided, test_targets};
 use super::{junit, set_environment, stacks};
 
 /// The number of concurrent full stacks, as in `.config/nextest.toml`.
 const STACKS: usize = 2;
+
+/// Test targets that need real servers, in nextest's filter language.
+const SERVER_TESTS: &str = "kind(test) & binary(/^(real|e2e.*)$/)";
 
 #[derive(Debug, Deserialize)]
 struct List {
@@ -106,7 +107,7 @@ fn run_and_count(workspace: &Workspace, level: Level, mut command: Command) -> a
 
 /// The level's tests in nextest's filter language.
 fn expression(level: Level) -> String {
-    let server_tests = format!("({})", server_tests());
+    let server_tests = format!("({SERVER_TESTS})");
     if level == Level::Lab {
         server_tests
     } else {
@@ -131,11 +132,6 @@ fn nextest(
     command.args(selection.filter);
     set_environment(workspace, selection, &mut command);
     Ok(command)
-}
-
-/// Test targets that need real servers, in nextest's filter language.
-fn server_tests() -> String {
-    format!("kind(test) & binary(/^({}|e2e.*)$/)", SERVER_TARGETS.join("|"))
 }
 
 /// Lists the tests marked `#[ignore]`. Nextest's own skipped count includes other levels, so it cannot be used.
@@ -177,11 +173,7 @@ mod tests {
     #[test]
     fn nextest_itself_knows_the_tests_on_servers() {
         let config = include_str!("../../../../../.config/nextest.toml");
-        assert!(
-            config.contains(&format!("filter = '{}'", server_tests())),
-            "{}",
-            server_tests()
-        );
+        assert!(config.contains(&format!("filter = '{SERVER_TESTS}'")), "{SERVER_TESTS}");
         assert!(config.contains(&format!("servers = {{ max-threads = {} }}", STACKS * 3)));
     }
 }

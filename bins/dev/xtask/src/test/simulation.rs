@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
+use std::thread::JoinHandle;
 
 use anyhow::{Context, ensure};
 use bloodraven_tasks::heartbeat::{Heartbeat, run_with_heartbeat};
@@ -111,17 +112,30 @@ struct Mutants {
 /// Runs the level. Each mutant counts as one test, as do all seeds of one scenario kind.
 pub(crate) fn run(workspace: &Workspace, selection: Selection<'_>) -> anyhow::Result<Count> {
     let Selection { filter, long, .. } = selection;
-    let mut count = Count::default();
     if filter.is_some() {
-        return Ok(count);
+        Ok(Count::default())
+    } else if long == LongTests::None {
+        run_quick(workspace)
+    } else {
+        run_long(&Simulator::build(workspace)?, long)
     }
-    if long == LongTests::None {
-        return run_quick(workspace);
-    }
+}
+
+/// Starts the long runs in the CPU time that the tests on real servers leave idle, which mostly wait. The build comes first, because
+/// those tests would wait for Cargo's locks.
+pub(crate) fn start_in_background(
+    workspace: &Workspace,
+    long: LongTests,
+) -> anyhow::Result<JoinHandle<anyhow::Result<Count>>> {
     let simulator = Simulator {
-        program: build_binary(workspace, Build::Simulator)?,
-        report_path: workspace.programs().join("simulation.json"),
+        is_in_background: true,
+        ..Simulator::build(workspace)?
     };
+    Ok(std::thread::spawn(move || run_long(&simulator, long)))
+}
+
+fn run_long(simulator: &Simulator, long: LongTests) -> anyhow::Result<Count> {
+    let mut count = Count::default();
     let mutants = simulator
         .report(&["--mutants", "--mutant-shard", &long.to_string(), "--seeds", "1"])?
         .mutants;
@@ -150,6 +164,7 @@ fn run_quick(workspace: &Workspace) -> anyhow::Result<Count> {
     ensure!(status.success(), "building the simulator failed with {status}");
     let simulator = Simulator {
         program: workspace.programs().join(Build::Simulator.program()),
+        is_in_background: false,
         report_path: workspace.programs().join("simulation.json"),
     };
     let mut count = Count::default();
@@ -212,9 +227,31 @@ impl Campaign {
 struct Simulator {
     program: PathBuf,
     report_path: PathBuf,
+    is_in_background: bool,
 }
 
 impl Simulator {
+    fn build(workspace: &Workspace) -> anyhow::Result<Self> {
+        Ok(Self {
+            program: build_binary(workspace, Build::Simulator)?,
+            report_path: workspace.programs().join("simulation.json"),
+            is_in_background: false,
+        })
+    }
+
+    fn command(&self) -> Command {
+        if !self.is_in_background {
+            return Command::new(&self.program);
+        }
+        // Linux divides CPU time between sessions first (autogroup in sched(7)), so `nice` alone would not yield to the servers.
+        // Ctrl-C does not reach another session.
+        let lower_priority = r#"{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@""#;
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "TERM", "setsid", "sh", "-c", lower_priority, "sh"]);
+        command.arg(&self.program);
+        command
+    }
+
     /// The mutant is detected within 200 seeds, and by this invariant first.
     /// spec: X-LEASE-01, X-LEASE-03
     fn check_detection(&self, mutant: &str, invariant: &str) -> anyhow::Result<()> {
@@ -229,7 +266,7 @@ impl Simulator {
     fn check_traces(&self) -> anyhow::Result<()> {
         for seed in ["3", "77", "215", "254"] {
             for kind in ["planned", "lease"] {
-                let mut command = Command::new(&self.program);
+                let mut command = self.command();
                 command.args(["--seed", seed, "--trace", "--verbose", "--kind", kind]);
                 let mut trace = || command.output().context("running the simulator");
                 let (first, second) = (trace()?, trace()?);
@@ -259,10 +296,17 @@ impl Simulator {
         let path = &self.report_path;
         // Remove any stale report from an earlier run.
         let _ = std::fs::remove_file(path);
-        let _heartbeat = Heartbeat::begin("running simulations");
-        let mut command = Command::new(&self.program);
+        let mut command = self.command();
         command.args(arguments).arg("--json").arg(path);
-        command.status().context("running the simulator")?;
+        if self.is_in_background {
+            let output = command.output().context("running the simulator")?;
+            if !output.status.success() {
+                print!("{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+            }
+        } else {
+            let _heartbeat = Heartbeat::begin("running simulations");
+            command.status().context("running the simulator")?;
+        }
         let reading = || format!("reading {}", path.display());
         let text = std::fs::read(path).with_context(reading)?;
         serde_json::from_slice(&text).with_context(reading)

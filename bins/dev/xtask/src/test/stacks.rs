@@ -12,19 +12,23 @@ use cargo_metadata::Message;
 use super::changed;
 use super::level::{Selection, needs_servers, test_targets};
 
-/// The tests that always run: one for each job that the README names.
-const QUICK: [&str; 14] = [
+/// The tests that always run: a planned failover, a crash, a partition, the proxy, a rewind and a restore.
+const QUICK: [&str; 6] = [
     "planned::failover_and_failback_under_load",
+    "emergency::semi_sync::a_killed_primary_loses_nothing",
+    "one_writer::cut::a_partition_during_a_long_write",
+    "proxy::proxied_clients_get_no_errors",
+    "rejoin::rewinds::an_interrupted_rewind_is_completed",
+    "backup::in_place::a_restore_keeps_the_configuration_and_can_be_undone",
+];
+
+/// The tests that run in every part: one for each of the other jobs that the README names.
+const IN_EVERY_PART: [&str; 8] = [
     "plugin::a_run_is_followed_or_cancelled",
     "cache::takeovers::valkey_keeps_every_session",
     "outcomes::published::dns_and_taints_follow_failover_and_failback",
-    "emergency::semi_sync::a_killed_primary_loses_nothing",
-    "one_writer::cut::a_partition_during_a_long_write",
-    "rejoin::rewinds::an_interrupted_rewind_is_completed",
     "prepare::servers_of_the_official_image_become_a_group",
-    "proxy::proxied_clients_get_no_errors",
     "verify::a_difference_makes_the_site_unfit",
-    "backup::in_place::a_restore_keeps_the_configuration_and_can_be_undone",
     "backup::tables::a_table_is_restored_and_swapped_in",
     "standby::migration::a_plain_server_moves_into_a_group",
     "failovers::browser_follows_failovers",
@@ -32,15 +36,12 @@ const QUICK: [&str; 14] = [
 
 /// The modules whose tests also always run. They are in this level for a tool such as Helm, or for their target's other
 /// tests. They start no server, or at most an API server, so they take only seconds.
-const CHEAP: [&str; 8] = [
-    "bins/dev/devtools/tests/e2e_compose",
-    "bins/dev/devtools/tests/e2e_references",
-    "bins/dev/devtools/tests/kube",
-    "bins/dev/xtask/tests/e2e_package",
-    "bins/dev/xtask/tests/e2e_release",
+const CHEAP: [&str; 5] = [
+    "bins/dev/devtools/tests/real",
+    "bins/dev/xtask/tests/real",
     "libs/adapters/cache/tests/real/dragonfly",
     "libs/adapters/cache/tests/real/transcript",
-    "libs/testing/lab/tests/faults",
+    "libs/testing/lab/tests/real/faults",
 ];
 
 /// A test of this level.
@@ -141,8 +142,9 @@ pub(super) fn stdout_of(command: &mut Command) -> anyhow::Result<String> {
 
 /// Fails if a test that should always run was renamed or moved.
 fn check_lists(tests: &[LabTest]) -> anyhow::Result<()> {
-    if let Some(missing) = QUICK.iter().find(|name| !tests.iter().any(|test| test.name == **name)) {
-        bail!("there is no test {missing}; update QUICK in {}", file!());
+    let mut named = QUICK.iter().chain(&IN_EVERY_PART);
+    if let Some(missing) = named.find(|name| !tests.iter().any(|test| test.name == **name)) {
+        bail!("there is no test {missing}; update the lists in {}", file!());
     }
     if let Some(empty) = CHEAP.iter().find(|module| !tests.iter().any(|test| test.is_in(module))) {
         bail!("there is no test in {empty}; update CHEAP in {}", file!());
@@ -151,7 +153,13 @@ fn check_lists(tests: &[LabTest]) -> anyhow::Result<()> {
 }
 
 fn select_part(tests: &[LabTest], long: LongTests) -> Vec<&LabTest> {
-    let is_selected = |test: &&LabTest| QUICK.contains(&test.name.as_str()) || test.is_cheap() || long.has(&test.name);
+    let is_selected = |test: &&LabTest| {
+        let name = test.name.as_str();
+        QUICK.contains(&name)
+            || test.is_cheap()
+            || long.has(name)
+            || long != LongTests::None && IN_EVERY_PART.contains(&name)
+    };
     tests.iter().filter(is_selected).collect()
 }
 
@@ -174,7 +182,9 @@ mod tests {
     /// A quick test is in every part, and a long test in one, whichever other tests exist.
     #[test]
     fn a_new_test_moves_no_other() {
-        assert_eq!(parts_that_run(QUICK[0], &[stack_test(QUICK[0])]).len(), 5);
+        for name in [QUICK[0], IN_EVERY_PART[0]] {
+            assert_eq!(parts_that_run(name, &[stack_test(name)]), [1, 2, 3, 4]);
+        }
         let before = parts_that_run("lease::old", &[stack_test("lease::old")]);
         assert_eq!(before.len(), 1);
         let both = ["lease::new", "lease::old"].map(stack_test);
@@ -194,10 +204,11 @@ mod tests {
     #[test]
     fn every_listed_test_must_exist() {
         let cheap = CHEAP.map(|module| LabTest::new(module, "any"));
-        let tests: Vec<LabTest> = QUICK.map(stack_test).into_iter().chain(cheap).collect();
+        let named = QUICK.into_iter().chain(IN_EVERY_PART).map(stack_test);
+        let tests: Vec<LabTest> = named.chain(cheap).collect();
         check_lists(&tests).unwrap();
         let error = |tests| check_lists(tests).unwrap_err().to_string();
         assert!(error(&tests[1..]).contains(QUICK[0]));
-        assert!(error(&tests[..QUICK.len()]).contains(CHEAP[0]));
+        assert!(error(&tests[..QUICK.len() + IN_EVERY_PART.len()]).contains(CHEAP[0]));
     }
 }

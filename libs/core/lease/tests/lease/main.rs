@@ -11,6 +11,7 @@
 )]
 
 mod clocks;
+mod leadership;
 mod rules;
 mod sidecar;
 

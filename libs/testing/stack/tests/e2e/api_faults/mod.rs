@@ -6,6 +6,6 @@
 //! ```
 
 mod ambiguous;
-mod fixture;
+pub(crate) mod fixture;
 mod identity;
 mod stalled;

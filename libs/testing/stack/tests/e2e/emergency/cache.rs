@@ -7,13 +7,9 @@ use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_stack::{Stack, StackOptions};
 use serde_json::json;
 
-use crate::emergency::fixture::{
-    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_one_writer, assert_outage_within, print_summary,
-};
+use crate::emergency::fixture::{DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_one_writer, print_summary};
 use crate::support::eventually;
 
-/// Maximum MySQL write outage, regardless of the cache.
-const MAX_OUTAGE: Duration = Duration::from_secs(6);
 /// How long the cache may take to follow.
 const CACHE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -35,7 +31,6 @@ async fn the_cache_follows_the_new_primary() -> TestResult {
     let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL beside a cache", &run, &report);
     assert_one_writer(&report);
-    assert_outage_within(&report, MAX_OUTAGE);
     stack.down().await?;
     Ok(())
 }

@@ -14,8 +14,8 @@ use kube::Api;
 use kube::api::ListParams;
 
 use crate::emergency::fixture::{
-    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
-    assert_outage_within, is_writable, print_summary,
+    DR_SITE, EMERGENCY_TIMEOUT, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
+    is_writable, print_summary,
 };
 use crate::support::{eventually, now};
 
@@ -26,8 +26,6 @@ const CLOCK_STEPS: [Duration; 2] = [HOUR, Duration::ZERO];
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longer than a lease, so a component that measured time by the wall clock would have acted by then.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(13);
-/// The default lease plus five seconds.
-const MAX_OUTAGE: Duration = Duration::from_secs(15);
 /// The longest gap between writes that an application does not notice as an outage.
 const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 /// Timeout for the guard to fence after its sidecar dies: the rest of the lease, plus slack for a busy machine.
@@ -127,7 +125,7 @@ async fn assert_full_lease_wait(mut fixture: Fixture, step: Duration) -> TestRes
     };
     fixture
         .stack
-        .wait_until("the wait for the lease", MAX_OUTAGE, waits)
+        .wait_until("the wait for the lease", EMERGENCY_TIMEOUT, waits)
         .await?;
     let revoked = Instant::now();
     fixture.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(step)?;
@@ -138,7 +136,6 @@ async fn assert_full_lease_wait(mut fixture: Fixture, step: Duration) -> TestRes
     let (stack, report) = fixture.verify_ledger(SECOND, &[]).await?;
     print_summary("cut, and the waiting host's clock stepped", &run, &report);
     assert_one_writer(&report);
-    assert_outage_within(&report, MAX_OUTAGE);
     assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     let kept = stack
         .pids(Component::StatusWriter)

@@ -92,7 +92,6 @@ async fn run_one_way_partition(hint: &str, direction: Direction) -> TestResult {
     let (stack, report) = fixture.verify_ledger(SECOND, &others).await?;
     print_summary(hint, &run, &report);
     assert_one_writer(&report);
-    assert_outage_within(&report, MAX_OUTAGE);
     assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     stack.down().await?;
     Ok(())

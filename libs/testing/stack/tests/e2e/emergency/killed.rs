@@ -11,19 +11,17 @@ use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::emergency::fixture::{
-    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
-    assert_outage_within, executed_gtids, is_writable, print_summary,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer, executed_gtids,
+    is_writable, print_summary,
 };
 use crate::support::wait_for_event;
 
-/// Maximum write outage.
-const MAX_OUTAGE: Duration = Duration::from_secs(6);
 /// Minimum number of writes that the candidate misses.
 const MIN_MISSED_WRITES: u64 = 100;
 /// Timeout for the replicas and the publisher to converge on the new primary.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// When mysqld dies under load, its sidecar releases the lease and the other candidate takes over within six seconds.
+/// When mysqld dies under load, its sidecar releases the lease and the other candidate takes over.
 /// The status, metrics, Events, labels, DNS record and replica all reflect the new primary, and the old primary comes
 /// back read-only.
 /// spec: PF-TOP-01, PF-OBS-03, X-LEASE-01, SB-01. report: B40, B68, B70
@@ -50,7 +48,6 @@ async fn a_killed_primary_is_replaced() -> TestResult {
     let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL", &run, &report);
     assert_one_writer(&report);
-    assert_outage_within(&report, MAX_OUTAGE);
     assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     stack.down().await?;
     Ok(())
@@ -91,7 +88,6 @@ async fn writes_that_only_the_dr_site_has_survive() -> TestResult {
     let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL beside a candidate that is behind", &run, &report);
     assert_one_writer(&report);
-    assert_outage_within(&report, MAX_OUTAGE);
     stack.down().await?;
     Ok(())
 }

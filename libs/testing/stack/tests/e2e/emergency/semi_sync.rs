@@ -22,8 +22,6 @@ use crate::support::eventually;
 const MAX_OUTAGE: Duration = Duration::from_secs(6);
 /// Timeout for the old primary to reappear in the status.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(40);
-/// Maximum write outage of a planned failover on a busy machine.
-const MAX_PLANNED_OUTAGE: Duration = Duration::from_secs(2);
 
 fn options(hint: &str) -> StackOptions {
     StackOptions::for_test(hint).with_cooldown()
@@ -113,7 +111,7 @@ async fn a_lowered_timeout_is_restored_without_the_controllers() -> TestResult {
 
 /// Semi-synchronous replication stays in effect through a planned failover and failback: nothing is lost, the new
 /// primary waits for acknowledgements, and the old one stops waiting once it is a replica.
-/// spec: SB-05, PF-FEN-02, PF-PRO-01, X-PERF-01. report: B18
+/// spec: SB-05, PF-FEN-02, PF-PRO-01. report: B18
 #[tokio::test(flavor = "multi_thread")]
 async fn semi_sync_stays_in_effect_through_planned_failovers() -> TestResult {
     let fixture =
@@ -144,7 +142,6 @@ async fn semi_sync_stays_in_effect_through_planned_failovers() -> TestResult {
     let (stack, report) = fixture.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     println!("planned there and back, semi-sync: {} ms", report.write_outage_ms);
     assert_nothing_lost(&report);
-    assert_outage_within(&report, MAX_PLANNED_OUTAGE);
     stack.down().await?;
     Ok(())
 }

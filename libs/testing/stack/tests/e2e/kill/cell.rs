@@ -3,13 +3,14 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
+use bloodraven_stack::lab::HttpFault;
 use bloodraven_stack::ledger_report::{LedgerRun, MonotonicTime as Instance, Report};
 use bloodraven_stack::{Component, Stack};
 use bloodraven_types::{Outcome, Phase, RunId};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::api_faults::fixture::RunWrite;
 use crate::kill::fixture::{Failure, Fixture, failure, lose_quorum, regain_quorum};
 use crate::kill::kill_point::KillPoint;
 use crate::support::eventually;
@@ -18,6 +19,8 @@ use crate::support::eventually;
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for writes to resume after the run.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for a resumed binary to notice that its Lease has expired.
+const TERM_END_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the binaries to recreate a deleted stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for one request to the bus.
@@ -129,7 +132,12 @@ impl Cell {
             await_stream(stack).await?;
         }
         let from = ledger.now();
-        let last_write = self.holds_last_write().then(|| drop_last_write(stack)).transpose()?;
+        let last_write = if self.holds_last_write() {
+            let rule = RunWrite::Phase("Succeeded").rule(HttpFault::DropRequest);
+            Some(stack.api_faults()?.rule(rule))
+        } else {
+            None
+        };
         let (asked, hold) = self.point.reach(fixture).await?;
         let dead = Instant::now();
         let mut phase = None;
@@ -194,7 +202,14 @@ impl Cell {
         tokio::time::sleep(self.pause).await;
         let started = Instant::now();
         if self.harm == Fault::Freeze {
+            let ended_terms = || {
+                let lines = stack.logs(component).into_iter();
+                lines.filter(|line| line.message.starts_with("lost leadership")).count()
+            };
+            let before = ended_terms();
             stack.resume(component)?;
+            let has_ended = async || Ok((ended_terms() > before).then_some(()));
+            eventually("the end of the expired term", TERM_END_TIMEOUT, has_ended).await?;
         } else {
             stack.start(component).await?;
         }
@@ -246,13 +261,6 @@ impl fmt::Display for CellResult {
             self.to_end.as_millis(),
         )
     }
-}
-
-/// Keeps the status writer's record of a success from reaching the API server.
-fn drop_last_write(stack: &Stack) -> Result<RuleHandle, Failure> {
-    let rule = HttpRule::new(HttpFault::DropRequest).from(Component::StatusWriter.name());
-    let rule = rule.method("PUT").path("/status").body(r#""phase":"Succeeded""#);
-    Ok(stack.api_faults()?.rule(rule))
 }
 
 /// Sends `SIGKILL` before the slower cleanup, so that the kill hits its kill point.

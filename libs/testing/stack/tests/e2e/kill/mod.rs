@@ -93,9 +93,13 @@ const ONLY_VARIABLE: &str = "BLOODRAVEN_KILL_ONLY";
 /// promoter finds its target already writable.
 /// spec: PF-DUR-12, PF-FEN-01, PF-FEN-04, PF-PRO-06, PF-CLM-06, PF-RBK-01. report: B53
 async fn a_killed_binary_changes_no_outcome(point: KillPoint) -> Result<(), Failure> {
+    // The downtime alternates between the binaries, and for each binary between the phases.
+    let phase = EVERY_PHASE.iter().take_while(|earlier| **earlier != point).count();
+    let downtimes = [Duration::ZERO, DOWNTIME].into_iter().cycle().skip(phase);
+    let cells = Component::ALL.into_iter().zip(downtimes);
     run_cells(
         stack_options(),
-        kills(Component::ALL.map(|component| (component, point))),
+        cells.map(|(component, downtime)| Cell::new(Some(component), point, downtime)),
     )
     .await
 }
@@ -123,16 +127,22 @@ async fn a_killed_binary_needs_no_bus_quorum() -> Result<(), Failure> {
     run_cells(stack_options().with_nats_cluster(), cells).await
 }
 
-/// Freezing any binary for 40 s in any phase, past the run's deadlines, leads to an outcome that those deadlines allow.
+/// Freezing a binary for 40 s while the run depends on it leads to an outcome that the run's deadlines allow.
 ///
-/// The run releases its claim, and the resumed binary does nothing for a finished run. No acknowledged write is lost or
+/// The simulator's `freezes` has every binary in every phase.
+/// The run releases its claim, and the resumed binary ends its term and does nothing for a finished run. No acknowledged write is lost or
 /// duplicated, and no two servers acknowledge at once.
 /// spec: PF-DUR-12, PF-FEN-03, PF-RBK-01. report: B30
-async fn a_frozen_binary_leads_to_an_allowed_outcome(point: KillPoint) -> Result<(), Failure> {
-    let cells = Component::ALL.map(|component| Cell::new(Some(component), point, FREEZE_DURATION).frozen());
+async fn a_frozen_binary_leads_to_an_allowed_outcome(cells: [(Component, KillPoint); 2]) -> Result<(), Failure> {
+    let cells = cells.map(|(component, point)| Cell::new(Some(component), point, FREEZE_DURATION).frozen());
     run_cells(stack_options(), cells).await
 }
-tests_for!(a_frozen_binary_leads_to_an_allowed_outcome: every phase);
+tests_for!(a_frozen_binary_leads_to_an_allowed_outcome:
+    admitting = [(Component::Admission, KillPoint::Admitting), (Component::TopologyManager, KillPoint::Admitting)],
+    fencing = [(Component::Fencer, KillPoint::Fencing), (Component::Fencer, KillPoint::RollingBack)],
+    waiting = [(Component::LagWatcher, KillPoint::WaitingForLag), (Component::StatusWriter, KillPoint::Draining)],
+    promoting = [(Component::Promoter, KillPoint::Promoting), (Component::Publisher, KillPoint::Promoting)]
+);
 
 /// Deleting the stream in any phase, or between a statement and its fact, still yields one run with the expected
 /// outcome, one writable site and no leftovers.

@@ -1,9 +1,8 @@
 //! Tests the report against histories with known outcomes.
 
-mod support;
-
 use bloodraven_ledger::{Report, ServerUuid, SurvivingRow, SurvivingTable, UnconfirmedKind, evaluate};
-use support::{HistoryBuilder, at};
+
+use crate::support::{HistoryBuilder, at};
 
 /// A planned failover: iad serves until 100 ms, pdx from 120 ms.
 fn clean_failover() -> HistoryBuilder {

@@ -1,6 +1,5 @@
 //! Shared fixtures for the bus tests: a three-server lab, messages, and inboxes that can be killed.
 
-#![allow(dead_code, reason = "every test binary uses a part of it")]
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::assert_matches;

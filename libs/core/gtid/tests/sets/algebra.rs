@@ -1,8 +1,6 @@
 //! The set algebra against a naive model that lists each GTID.
 
 #[cfg(test)]
-mod model;
-
 use std::collections::BTreeSet;
 
 use bloodraven_gtid::{GtidSet, Tag};

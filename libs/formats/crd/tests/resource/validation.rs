@@ -51,7 +51,7 @@ fn a_valid_spec_has_no_problems() {
 /// The shipped example is valid.
 #[test]
 fn the_shipped_example_is_valid() {
-    let mut object: Value = serde_saphyr::from_str(include_str!("../../../../k8s/examples/orders.yaml")).unwrap();
+    let mut object: Value = serde_saphyr::from_str(include_str!("../../../../../k8s/examples/orders.yaml")).unwrap();
     object["metadata"]["uid"] = json!("u-1");
     object["metadata"]["resourceVersion"] = json!("7");
     assert_eq!(validate_group(&read(object).unwrap()), []);

@@ -7,8 +7,6 @@
     reason = "a test fails by panicking"
 )]
 
-mod samples;
-
 use std::assert_matches;
 use std::collections::BTreeSet;
 
@@ -17,6 +15,8 @@ use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Phase, WaitReason};
 use proptest::prelude::*;
 use serde_json::{Value, json};
+
+use crate::samples;
 
 fn fenced_message() -> Message {
     samples::all()

@@ -4,14 +4,14 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-mod samples;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
 use bloodraven_messages::v1::{Kind, SubjectFilter, asyncapi, decode, encode, nats_permissions, schemas};
 use serde_json::Value;
+
+use crate::samples;
 
 fn committed_path(path: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))

@@ -1,7 +1,6 @@
 //! One message of each name, with every field set at least once.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![allow(dead_code, reason = "every test binary uses a part of it")]
 
 mod emergency;
 

@@ -6,7 +6,7 @@ use bloodraven_types::Phase;
 use serde_json::{Value, json};
 
 fn golden() -> Value {
-    serde_saphyr::from_str(include_str!("golden/status-succeeded.yaml")).unwrap()
+    serde_saphyr::from_str(include_str!("../golden/status-succeeded.yaml")).unwrap()
 }
 
 fn object(status: &Value) -> Value {

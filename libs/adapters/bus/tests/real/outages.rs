@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod common;
-
 use std::io::Error;
 use std::process::Command;
 use std::time::Duration;
@@ -14,8 +12,10 @@ use bloodraven_messages::v1::{Message, SubjectFilter};
 use bloodraven_ports::Bus as _;
 use bloodraven_types::Fact;
 use bloodraven_types::fact::Lagging;
-use common::{command, connection, options, publisher, retry_until_ok, run_of, wait_for_consumer, wait_until};
 use tokio::time::{Instant, timeout};
+
+use crate::common;
+use crate::common::{command, connection, options, publisher, retry_until_ok, run_of, wait_for_consumer, wait_until};
 
 /// Returns a group's stored messages once there are `at_least`. The responding server may still be catching up.
 async fn wait_for_stored_messages(connection: &Connection, group: &str, at_least: usize) -> Vec<Message> {

@@ -1,5 +1,4 @@
-//! The speed of a simulated emergency failover. Campaigns need an optimised build, and are in
-//! `bins/dev/xtask/src/sim/level.rs`.
+//! The speed of a simulated emergency failover. Campaigns are in `bins/dev/xtask/src/test/simulation.rs`.
 
 use std::time::Duration;
 

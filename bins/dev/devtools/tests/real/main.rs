@@ -1,5 +1,5 @@
 //! The Helm charts are linted, rendered with many values and validated by a real API server (`--dry-run=server`), and
-//! the alert rules are tested with promtool.
+//! the alert rules are tested with promtool. The compose file and the generated pages are checked against the binaries.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -9,12 +9,14 @@
 
 mod backup;
 mod caches;
+mod compose;
 mod durability;
 mod encryption;
 mod manual;
 mod objects;
 mod pods;
 mod protection;
+mod references;
 mod removals;
 mod settings;
 mod sql;

@@ -87,7 +87,7 @@ fn narrowing_reason(released: &Field, current: &Field) -> Option<String> {
 #[test]
 fn a_released_group_is_accepted() {
     let mut released: BTreeMap<String, Field> =
-        serde_json::from_str(include_str!("golden/released-fields.json")).unwrap();
+        serde_json::from_str(include_str!("../golden/released-fields.json")).unwrap();
     // The API server has stored these defaults in every released object, so those keep their meaning without them.
     for path in ["/spec/durability", "/spec/source/tls", "/spec/source/tls/mode"] {
         released.get_mut(path).unwrap().remove("default");
@@ -114,7 +114,7 @@ fn a_released_group_is_accepted() {
 /// Every field of a released object is read, and written back unchanged. spec: X-VER-01
 #[test]
 fn a_released_group_round_trips() {
-    let mut released: Value = serde_json::from_str(include_str!("golden/released-group.json")).unwrap();
+    let mut released: Value = serde_json::from_str(include_str!("../golden/released-group.json")).unwrap();
     let group = read(released.clone()).unwrap();
     assert_eq!(group.status.legacy_run, None);
     assert_eq!(status_value(&group.status).unwrap(), released["status"].take());

@@ -5,10 +5,9 @@
     reason = "helpers of tests; clippy knows only the test functions themselves"
 )]
 
-mod support;
-
 use proptest::prelude::*;
-use support::{HistoryBuilder, at};
+
+use crate::support::{HistoryBuilder, at};
 
 /// One primary's term: the server, the term's length, and the outage that follows.
 #[derive(Debug, Clone)]

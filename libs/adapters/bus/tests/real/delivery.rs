@@ -7,8 +7,6 @@
     reason = "a test fails by panicking"
 )]
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,11 +18,13 @@ use bloodraven_ports::{Actor, Bus as _, Clock as _, PresenceReply};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Phase, WaitReason};
-use common::{
+use tokio::time::{Instant, timeout};
+
+use crate::common;
+use crate::common::{
     Journal, Replica, TestClock, Writer, command, group, options, publisher, retry_until_ok, run_of, wait_for_consumer,
     wait_until,
 };
-use tokio::time::{Instant, timeout};
 
 /// Counts a consumer's unacknowledged messages, whether delivered or not.
 async fn unacknowledged_count(connection: &bloodraven_bus::Connection, durable: &str) -> u64 {

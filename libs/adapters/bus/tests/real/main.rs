@@ -1,0 +1,6 @@
+//! The bus on real NATS servers.
+
+mod common;
+mod delivery;
+mod outages;
+mod permissions;

@@ -1,0 +1,7 @@
+//! The algebra of GTID sets, their text, and their cost.
+
+mod algebra;
+#[path = "../model/mod.rs"]
+mod model;
+mod reports;
+mod size;
