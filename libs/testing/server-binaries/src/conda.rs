@@ -76,7 +76,7 @@ fn run_create(
     progress.step(part, &format!("downloading {}", specs.join(", ")));
     // The parts share one package cache, so that the index is downloaded once. They take turns, because each empties
     // the cache afterwards.
-    let dir = crate::cache_dir().join("conda");
+    let dir = crate::cache::cache_dir().join("conda");
     let package_cache = dir.join("packages");
     files::create_dir(&package_cache)?;
     let _lock = files::lock(&dir.join("lock"))?;

@@ -58,9 +58,9 @@ fn script(controller: &str, phase: Phase, freeze: DisturbanceKind) -> Script {
         (script.kind, script.cache) = (ScenarioKind::Cache, Some(OnSyncTimeout::Proceed));
     }
     if phase == Phase::RollingBack {
-        // The final check refuses a target with a transaction of its own.
+        // A target with a transaction of its own never has the fenced set.
         let errant = DisturbanceKind::Server(TARGET, ServerFault::Errant);
-        script.disturbances.push(at(Phase::WaitingForLag, errant));
+        script.disturbances.push(at(Phase::Fencing, errant));
     }
     script
 }

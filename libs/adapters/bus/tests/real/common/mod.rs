@@ -21,8 +21,6 @@ use bloodraven_types::{
 };
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 /// How long a condition may take to become true on a loaded machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -252,7 +250,6 @@ impl Writer {
 #[derive(Debug)]
 pub(crate) struct Replica {
     runtime: Option<Runtime>,
-    cancel: CancellationToken,
 }
 
 impl Replica {
@@ -263,35 +260,22 @@ impl Replica {
             .enable_all()
             .build();
         let runtime = runtime.expect("a runtime");
-        let cancel = CancellationToken::new();
-        let stopped = cancel.clone();
         runtime.spawn(async move {
             let connection = connect_to(urls, writer.replica).await;
             let mut inbox = Inbox::open(&connection, options)
                 .await
                 .expect("the client takes subscriptions");
-            let tasks = TaskTracker::new();
-            while let Some(Some(delivery)) = stopped.run_until_cancelled(inbox.next()).await {
-                tasks.spawn(writer.clone().handle(delivery));
+            while let Some(delivery) = inbox.next().await {
+                tokio::spawn(writer.clone().handle(delivery));
             }
-            tasks.close();
-            tasks.wait().await;
-            inbox.close().await;
         });
-        Self {
-            runtime: Some(runtime),
-            cancel,
-        }
+        Self { runtime: Some(runtime) }
     }
 
     pub(crate) fn kill(mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
-    }
-
-    pub(crate) fn cancel(&self) {
-        self.cancel.cancel();
     }
 }
 
