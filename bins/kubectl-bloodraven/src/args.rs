@@ -24,8 +24,10 @@ use crate::commands::rollout::Rollout;
 use crate::commands::runbook::Runbook;
 use crate::commands::runs::Runs;
 use crate::commands::seed::Seed;
+use crate::commands::shell::Shell;
 use crate::commands::sql::Sql;
 use crate::commands::status::Status;
+use crate::commands::top::Top;
 use crate::commands::verify::Verify;
 use crate::console::Ui;
 
@@ -165,6 +167,17 @@ pub(crate) enum Verb {
     /// passwords. Exit codes: 0 applied, 1 login refused, 2 a statement failed, 6 timed out, 64 usage error, 69 API server
     /// unreachable or request refused.
     Sql(Sql),
+    /// Open the mysql client as root on the primary, or on another site.
+    ///
+    /// Only for servers of the mysql-group chart, and needs access to pods/exec. Statements can be piped in. Exit codes: that of
+    /// the client, 64 usage error, 69 no primary, no such pod, API server unreachable or request refused.
+    Shell(Shell),
+    /// Show the expensive statements, lock waits and connections of every site.
+    ///
+    /// Changes nothing in MySQL, and shows no values from statements. Without --user or --secret, it logs in with the
+    /// controllers' account from the group's Secret. Exit codes: 0 shown, 1 a site could not be read, 64 usage error, 69 API
+    /// server unreachable or request refused.
+    Top(Top),
     /// Take a site out of service for good, so that it can be removed from the group.
     ///
     /// This cannot be undone, and deletes no data. Exit codes: 0 retired, 1 refused, 64 usage error, 69 timed out, API server

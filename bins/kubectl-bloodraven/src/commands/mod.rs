@@ -21,8 +21,10 @@ pub(crate) mod rollout;
 pub(crate) mod runbook;
 pub(crate) mod runs;
 pub(crate) mod seed;
+pub(crate) mod shell;
 pub(crate) mod sql;
 pub(crate) mod status;
+pub(crate) mod top;
 pub(crate) mod verify;
 
 #[cfg(test)]

@@ -157,6 +157,15 @@ pub(crate) async fn resolve_accounts(
     Ok(known)
 }
 
+/// The controllers' account, if the group has its own. They already send it to every host in the group's spec.
+pub(crate) async fn controllers_credentials(server: &ApiServer, group: &Group) -> anyhow::Result<Option<Credentials>> {
+    let account = read_own_account(server, group, Role::Controllers).await?;
+    Ok(account.map(|(user, password)| Credentials {
+        user: user.unwrap_or_else(|| Role::Controllers.default_user().to_owned()),
+        password,
+    }))
+}
+
 /// An account in the group's `spec.credentials`. As for the controllers, the Secret must be labelled for the group.
 async fn read_own_account(
     server: &ApiServer,

@@ -136,7 +136,7 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
         ],
     ),
     (
-        &["plugin", "prepare", "sql", "verify"],
+        &["plugin", "prepare", "sql", "top", "verify"],
         &["libs/core/prerequisites/src", "bins/kubectl-bloodraven"],
     ),
     (

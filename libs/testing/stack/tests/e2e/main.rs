@@ -28,6 +28,7 @@ mod sql;
 mod standby;
 mod support;
 mod tls;
+mod top;
 mod topology;
 mod users;
 mod verify;
