@@ -43,12 +43,13 @@ impl Counters {
         };
         let counters =
             "count_star AS executions, sum_timer_wait DIV 1000000 AS microseconds, sum_rows_examined AS rows_examined";
+        // `EXECUTE` of a named statement has a digest. The table's index on the name finds no NULL.
         let query = format!(
             "SELECT schema_name, digest AS id, {digest_text} AS text, {counters} FROM performance_schema.events_statements_summary_by_digest \
              WHERE {recent} AND IFNULL(digest_text, '') NOT LIKE '%events_statements_summary%'; \
              SELECT CONCAT(owner_thread_id, ':', statement_id) AS id, {sql_text} AS text, count_execute AS executions, \
              sum_timer_execute DIV 1000000 AS microseconds, sum_rows_examined AS rows_examined \
-             FROM performance_schema.prepared_statements_instances WHERE statement_name IS NULL; \
+             FROM performance_schema.prepared_statements_instances WHERE IFNULL(statement_name, '') = ''; \
              SELECT {counters} FROM performance_schema.events_statements_summary_global_by_event_name WHERE event_name = 'statement/com/Execute'"
         );
         let mut tables = session.query(&query).await?.into_iter();
