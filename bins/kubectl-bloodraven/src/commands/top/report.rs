@@ -17,7 +17,7 @@ const MAX_STATEMENT_CHARS: usize = 160;
 
 /// The connections, and at most `limit` rows of each table that has any.
 pub(super) fn render(activity: &Activity, limit: usize) -> String {
-    let tables: [(&str, &[&str], Vec<Vec<String>>); 3] = [
+    let tables: [(_, &[&str], _); 3] = [
         (
             "Sessions that block others",
             &["SESSION", "USER", "WAITING", "LOCK", "STATE", "LAST STATEMENT"],
