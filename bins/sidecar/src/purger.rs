@@ -26,6 +26,8 @@ const PURGE_ATTEMPTS_AFTER_KILL: usize = 20;
 const PURGE_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// An oversized status would make the sidecar look unreachable.
 const MAX_REPORTED_SET_LENGTH: usize = 16 << 10;
+/// `ER_SPECIFIC_ACCESS_DENIED_ERROR`.
+const PRIVILEGE_DENIED: u16 = 1227;
 
 pub(crate) struct Purger<C> {
     pub(crate) server: Arc<LocalServer>,
@@ -90,6 +92,17 @@ impl<C: Clock> Purger<C> {
                     self.publish(None, Some(error.to_string()), None);
                     next_privilege_check = Instant::now();
                     sleep(RETRY_INTERVAL).await;
+                    // A session keeps the global privileges that it had at its login, although SHOW GRANTS lists the new ones.
+                    if matches!(
+                        error,
+                        PassError::Privileges(_)
+                            | PassError::Server(LocalError::Refused {
+                                code: PRIVILEGE_DENIED,
+                                ..
+                            })
+                    ) {
+                        self.server.close_log_session().await;
+                    }
                 }
             }
         }

@@ -112,16 +112,8 @@ impl LocalServer {
         let answer = self.run_on_logs("SHOW GRANTS", "SHOW GRANTS").await?;
         let grants = rows(&answer, 0).iter();
         let grants = Grants::parse(grants.filter_map(|row| row.get_opt::<String, _>(0)?.ok()));
-        let missing: Vec<_> = PURGE_PRIVILEGES
-            .iter()
-            .copied()
-            .filter(|name| !grants.has_global(name))
-            .collect();
-        if !missing.is_empty() {
-            // A session keeps the global privileges that it had at its login.
-            self.close_log_session().await;
-        }
-        Ok(missing)
+        let missing = PURGE_PRIVILEGES.iter().filter(|name| !grants.has_global(name));
+        Ok(missing.copied().collect())
     }
 
     /// The transactions that were logged before this file.
