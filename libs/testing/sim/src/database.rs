@@ -117,7 +117,16 @@ impl Database for SimDatabase {
             port: source.port,
             group: Some(group.clone().into()),
         };
-        let seen = async { self.open(&address).await?.observe().await }.await;
+        let seen = async {
+            let mut session = self.open(&address).await?;
+            let seen = session.observe().await?;
+            // The adapter keeps one session for all reads, so only an interrupted read may leave one behind.
+            if let Some(server) = self.0.state().servers.get_mut(&session.site) {
+                server.kill_session(session.id);
+            }
+            Ok::<_, DatabaseError>(seen)
+        }
+        .await;
         let seen = seen.map_err(|error| SourceError::Unreachable(error.to_string()))?;
         Ok(self.0.state().describe_source(seen))
     }
