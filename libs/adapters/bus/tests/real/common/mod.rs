@@ -1,6 +1,6 @@
 //! Shared fixtures for the bus tests: a three-server lab, messages, and inboxes that can be killed.
 
-#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::assert_matches;
 use std::collections::BTreeMap;
