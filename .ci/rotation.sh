@@ -45,6 +45,7 @@ system_tests_in_containers() {
     6) system_test 25 'restoring on Kubernetes' cargo xtask cluster test --restore ;;
     7) system_test 25 'standbys on Kubernetes' cargo xtask cluster test --standby ;;
     9)
+        system_test 15 'chores on Kubernetes' cargo xtask cluster test --chores
         system_test 12 'compose file' cargo xtask compose test
         # This experiment confirms that the chaos suite still detects a real split brain.
         system_test 8 'split-brain experiment' cargo xtask chaos split-brain

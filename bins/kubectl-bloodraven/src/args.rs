@@ -3,6 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::cluster::kubeconfig::Cluster;
+use crate::commands::accounts::DeclaredAccounts;
 use crate::commands::ack_hold::AckHold;
 use crate::commands::backup::Backup;
 use crate::commands::backup::restore::Restore;
@@ -167,6 +168,12 @@ pub(crate) enum Verb {
     /// passwords. Exit codes: 0 applied, 1 login refused, 2 a statement failed, 6 timed out, 64 usage error, 69 API server
     /// unreachable or request refused.
     Sql(Sql),
+    /// Give the primary the databases, accounts and grants that a file declares, with passwords from Secrets.
+    ///
+    /// A removed grant is revoked, a removed account is locked, and nothing is dropped. After a Secret has changed, the
+    /// previous password works for a grace period. Exit codes: 0 up to date, 1 refused, 2 a statement failed, 6 timed out, 64
+    /// usage error, 69 API server unreachable or request refused.
+    Accounts(DeclaredAccounts),
     /// Open the mysql client as root on the primary, or on another site.
     ///
     /// Only for servers of the mysql-group chart, and needs access to pods/exec. Statements can be piped in. Exit codes: that of

@@ -31,8 +31,8 @@ use crate::args::{Arguments, Verb};
 use crate::cluster::api::ApiServer;
 use crate::cluster::failure;
 use crate::commands::{
-    ack_hold, backup, cancel, check_source, choose, claim, cutover, doctor, errant, explain, hold, pause, prepare,
-    presync, promote, reclone, retire, rollout, runbook, runs, seed, shell, sql, status, top, verify,
+    accounts, ack_hold, backup, cancel, check_source, choose, claim, cutover, doctor, errant, explain, hold, pause,
+    prepare, presync, promote, reclone, retire, rollout, runbook, runs, seed, shell, sql, status, top, verify,
 };
 use crate::operations::site_change;
 use crate::output::{exit, terminal};
@@ -152,6 +152,7 @@ async fn dispatch(server: &ApiServer, arguments: &Arguments) -> anyhow::Result<u
         Verb::Cutover(options) => Box::pin(cutover::run(server, &arguments.cluster, options)).await,
         Verb::Errant(options) => errant::run(server, options).await,
         Verb::Sql(options) => sql::run(server, options).await,
+        Verb::Accounts(options) => accounts::run(server, options).await,
         Verb::Shell(options) => shell::run(server, &arguments.cluster, options).await,
         Verb::Top(options) => top::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,

@@ -93,7 +93,7 @@ encryption:
   # outside the cluster. This cannot be turned off again; see k8s/docs/encryption.md.
   keySecret: ""
 
-# Passwords of the servers' local accounts and of the application account.
+# The passwords of the servers' local accounts and of the application account, and further databases and accounts.
 accounts:
   # Secret with the keys `root-password`, `fence-password` and `app-password`, and `proxy-password`, `verify-password`
   # and `exporter-password` if you enable those.
@@ -102,6 +102,18 @@ accounts:
   # Also reset the controllers' and the replication password from their Secret whenever a server starts. Use it only to
   # recover from a lost Secret: an outdated one would lock the controllers out.
   resetPasswords: false
+  # The databases to create, such as [reports]. None is ever dropped.
+  databases: []
+  # The accounts to create. A removed grant is revoked, and a removed account is locked; see k8s/docs/accounts.md.
+  #   - name: reporter
+  #     passwordSecret: orders-reporter
+  #     grants:
+  #       - {database: reports, privileges: [SELECT]}
+  users: null
+  # How long an account's previous password works after its Secret has changed.
+  passwordGracePeriod: 24h
+  # Such as --timeout=30m.
+  extraArgs: []
 
 # Database and account for the application, created on first start. The initial password is `app-password` above; make
 # later changes in MySQL.

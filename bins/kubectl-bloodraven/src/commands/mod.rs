@@ -1,5 +1,6 @@
 //! One module for each subcommand, with its arguments. Code that two of them share is in [`crate::operations`] or below.
 
+pub(crate) mod accounts;
 pub(crate) mod ack_hold;
 pub(crate) mod backup;
 pub(crate) mod cancel;

@@ -93,3 +93,56 @@ spec:
   {{- $peers := include "mysql-group.jobSelector" . | fromYaml }}
   {{- include "mysql-group.scheduling" (dict "root" .root "site" (dict) "own" (pick $values "nodeSelector" "tolerations") "peers" $peers "defaults" true) | nindent 2 }}
 {{- end -}}
+
+{{/*
+A Job that logs in to the primary as root, as JSON. Takes `args` and `files` in addition. root may log in only from the server's own pod.
+Another account would need a rollout before its first use.
+*/}}
+{{- define "mysql-group.rootJob" -}}
+{{- $password := dict "name" (include "mysql-group.accountsSecret" .root) "items" (list (dict "key" "root-password" "path" "password")) }}
+{{- $ca := dict "name" (printf "%s-%s-mysql" (include "mysql-group.fullname" .root) (first .root.Values.sites).name) "items" (list (dict "key" "ca.crt" "path" "ca.crt")) }}
+{{- $args := list "--port-forward" "--user=root" "--password-file=/etc/bloodraven/password" "--ssl-mode=verify-identity" "--ssl-ca=/etc/bloodraven/ca.crt" }}
+{{- dict "verb" .verb "args" (concat .args $args) "files" (concat (list (dict "secret" $password) (dict "secret" $ca)) .files) | toJson }}
+{{- end -}}
+
+{{/* The Role of such a Job. The caller may append rules. */}}
+{{- define "mysql-group.rootJobRole" -}}
+{{- $fullname := include "mysql-group.fullname" .root -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{- include "mysql-group.jobMetadata" . | nindent 2 }}
+rules:
+  - apiGroups: [shipstream.io]
+    resources: [mysqlfailovergroups]
+    resourceNames: [{{ include "mysql-group.group" .root | quote }}]
+    verbs: [get]
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames:
+      {{- range .root.Values.sites }}
+      - "{{ $fullname }}-{{ .name }}"
+      {{- end }}
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    resourceNames:
+      {{- range .root.Values.sites }}
+      - "{{ $fullname }}-{{ .name }}-0"
+      {{- end }}
+    verbs: [get, create]
+{{- end -}}
+
+{{/* The spec of such a Job as a hook. */}}
+{{- define "mysql-group.rootJobSpec" -}}
+spec:
+  # For a pod that is evicted. The command itself follows a failover.
+  backoffLimit: 2
+  {{- if semverCompare ">=1.26.0-0" .root.Capabilities.KubeVersion.Version }}
+  podFailurePolicy:
+    rules:
+      - action: FailJob
+        onExitCodes: {operator: In, values: [1, 2, 6, 64]}
+  {{- end }}
+  template: {{- include "mysql-group.jobPod" . | nindent 4 }}
+{{- end -}}

@@ -1,6 +1,7 @@
 {{/* The values that an upgrade must not drop by omission, each with what would be lost and how to turn it off. */}}
 {{- define "mysql-group.protectedValues" -}}
 accounts.existingSecret: [the accounts' passwords and replace them with generated ones, ""]
+accounts.users: [the rotation of the declared accounts' passwords, {advice: "set accounts.users: [], which locks those accounts"}]
 application.requireTls: [the requirement that applications use TLS, false]
 backup.enabled: [the backups and the archive of the binary log, false]
 cache.enabled: [the caches, false]

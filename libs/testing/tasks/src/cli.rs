@@ -206,6 +206,9 @@ pub struct ClusterTest {
     /// Compare Helm's installation with one in Argo CD's manner instead. With `--upgrade-from`, upgrade one that has Secrets of its own.
     #[arg(long, conflicts_with_all = ["rejoin", "restore", "outages", "encryption", "cache", "standby"])]
     pub secrets: bool,
+    /// Test everyday chores instead: declared accounts, a rotated password, `top` and `shell`.
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption", "cache", "standby", "secrets"])]
+    pub chores: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,

@@ -66,6 +66,7 @@ fn every_test_gets_its_turn() {
         "cluster test --encryption",
         "cluster test --standby",
         "cluster test --cache",
+        "cluster test --chores",
         "cluster test --upgrade-from earlier --old-image bloodraven:earlier",
         "chaos upgrade --from bloodraven:earlier",
         "chaos split-brain",

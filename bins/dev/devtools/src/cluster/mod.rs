@@ -144,7 +144,7 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
     }
     let mut images = Images::from_local_build(workspace, &options.image)?;
     images.older_bloodraven.clone_from(&options.old_image);
-    let takes_backups = !options.rejoin && !options.outages && !options.cache && !options.secrets;
+    let takes_backups = !options.rejoin && !options.outages && !options.cache && !options.chores && !options.secrets;
     images.s3 = takes_backups.then(images::build_s3_server).transpose()?;
     let cluster = up(&options.name, 1, &images)?;
     let outcome = test::run(&Client::new(workspace, &cluster.kubeconfig())?, &images, options);

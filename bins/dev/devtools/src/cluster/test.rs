@@ -1,6 +1,7 @@
 //! Tests the lifecycle of both charts as an administrator uses them, from installation to removal.
 
 mod cache;
+mod chores;
 mod encryption;
 mod guides;
 mod manners;
@@ -82,6 +83,7 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         None if options.encryption => steps.test_encryption(&options.name),
         None if options.cache => steps.test_cache(),
         None if options.standby => steps.test_standby(),
+        None if options.chores => steps.test_chores(),
         None if options.outages => steps.measure_outages(),
         None if options.secrets => steps.test_rendered_installation(),
         None => steps.test_guides(),

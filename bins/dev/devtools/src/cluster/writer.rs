@@ -108,6 +108,24 @@ impl<'a> Writer<'a> {
         self.client.kubectl(&["exec", POD, "--", "/bin/sh", "-c", script, sql])
     }
 
+    /// Logs in to a database of the primary with another account.
+    pub(super) fn log_in(&self, user: &str, password: &str, database: &str) -> anyhow::Result<()> {
+        let script =
+            r#"MYSQL_PWD=$1 mysql --no-defaults --ssl-mode=REQUIRED --host="$HOST" --user="$0" "$2" --execute='DO 0'"#;
+        let command = [
+            "exec",
+            POD,
+            "--",
+            "/bin/sh",
+            "-c",
+            script,
+            user,
+            password.trim_end(),
+            database,
+        ];
+        self.client.kubectl(&command).map(drop)
+    }
+
     /// Starts a client that executes its standard input in one session, and never reconnects.
     pub(super) fn open_session(&self, host: &str) -> anyhow::Result<Child> {
         let script = r#"MYSQL_PWD=$PASSWORD mysql --no-defaults --ssl-mode=REQUIRED --host="$0" --user=app app \

@@ -1,4 +1,4 @@
-//! The Job that applies the user's SQL.
+//! The Jobs that apply the user's SQL and accounts.
 
 use serde_json::json;
 
@@ -22,7 +22,7 @@ fn the_sql_runs_last_in_each_release() {
     let job = find("Job", "sql-orders");
     let hook = &job["metadata"]["annotations"];
     assert_eq!(hook["helm.sh/hook"], "post-install,post-upgrade");
-    assert_eq!(hook["helm.sh/hook-weight"], "1");
+    assert_eq!(hook["helm.sh/hook-weight"], "2");
     assert!(find("Job", "rollout-orders")["metadata"]["annotations"]["helm.sh/hook-weight"].is_null());
     assert_eq!(
         job["spec"]["template"]["spec"]["volumes"][0]["secret"]["secretName"],
@@ -34,5 +34,26 @@ fn the_sql_runs_last_in_each_release() {
             (&rule["resources"], &rule["verbs"]),
             (&json!(["pods"]), &json!(["list"]))
         );
+    }
+}
+
+/// The Jobs may read only the declared Secrets, and the CronJob exists only if there are any.
+#[test]
+fn the_accounts_jobs_read_only_their_secrets() {
+    let user = "accounts.users[0].name=analyst,accounts.users[0].passwordSecret=mine";
+    for (values, secrets, kinds) in [
+        (user, Some(json!(["mine"])), 2),
+        ("accounts.databases={reports}", None, 1),
+    ] {
+        let mut objects = render_objects("mysql-group", &[values]);
+        objects.retain(|object| object["metadata"]["name"] == "accounts-orders");
+        let rules = objects.iter().filter_map(|object| object["rules"].as_array()).flatten();
+        let on_secrets = rules.filter(|rule| rule["resources"] == json!(["secrets"]));
+        assert_eq!(
+            Vec::from_iter(on_secrets.map(|rule| rule["resourceNames"].clone())),
+            Vec::from_iter(secrets)
+        );
+        let jobs = objects.iter().filter(|object| object["apiVersion"] == "batch/v1");
+        assert_eq!(jobs.count(), kinds, "{values}");
     }
 }

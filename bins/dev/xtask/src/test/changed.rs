@@ -136,7 +136,7 @@ const COVERAGE: [(&[&str], &[&str]); 15] = [
         ],
     ),
     (
-        &["plugin", "prepare", "sql", "top", "verify"],
+        &["plugin", "prepare", "sql", "accounts", "top", "verify"],
         &["libs/core/prerequisites/src", "bins/kubectl-bloodraven"],
     ),
     (

@@ -4,14 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-const QUOTES: [char; 3] = ['\'', '"', '`'];
+use crate::operations::on_primary::Statement;
 
-/// One statement. Its text may contain passwords, so this type does not implement `Debug`.
-pub(super) struct Statement {
-    /// The file and the line where the statement begins.
-    pub(super) place: String,
-    pub(super) text: String,
-}
+const QUOTES: [char; 3] = ['\'', '"', '`'];
 
 /// Reads the statements of files and directories.
 pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Statement>> {

@@ -3,6 +3,7 @@
 //!
 //! All tests share one binary, so their dependencies are built once.
 
+mod accounts;
 mod api_faults;
 mod backup;
 mod cache;

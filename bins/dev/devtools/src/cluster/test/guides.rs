@@ -18,7 +18,7 @@ const UPGRADE: Section = Section("install.md", "Upgrade");
 const SETTING: Section = Section("settings.md", "Change a setting");
 const VOLUMES: Section = Section("volumes.md", "Expand the volumes");
 const CRASH: Section = Section("rehearsal.md", "Crash the primary");
-const SHELL: Section = Section("sql.md", "Open a root shell");
+pub(super) const SHELL: Section = Section("sql.md", "Open a root shell");
 const SQL: Section = Section("sql.md", "Apply SQL from a Secret");
 const DEFAULT_DURABILITY: Section = Section("durability.md", "Switch from Async to the default");
 const TYPO: &str = "mysql.settings.max_conections=500";
