@@ -92,6 +92,11 @@ pub(crate) async fn run(server: &ApiServer, options: &DeclaredAccounts) -> anyho
 /// The lock lasts as long as the session. Without it, two runs could both rotate a password, and so evict the old one.
 async fn lock_and_read(session: &mut Session, site: &SiteName) -> Result<ServerState, Failure> {
     require_writable(session, site).await?;
+    // The session of a client that has lost power must not keep the lock.
+    session
+        .query("SET SESSION wait_timeout = 60")
+        .await
+        .map_err(|_| lost(site))?;
     let locked = session
         .query("SELECT GET_LOCK('bloodraven.accounts', 10) AS is_locked")
         .await;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::declaration::Grants;
 
 /// The key of an account's `ATTRIBUTE` that has its [`Record`].
-pub(super) const RECORD_KEY: &str = "bloodraven_account";
+pub(super) const RECORD_KEY: &str = "bloodravenAccount";
 
 /// What the command has done to an account. It is written by the statement that it describes, so a failover keeps both or neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -140,7 +140,7 @@ async fn accounts_follow_their_declaration() -> TestResult {
 }
 
 /// A client that reconnects ten times a second is never denied through two rotations, although each is repeated and the primary is
-/// killed during one. The old password ends with its grace period.
+/// killed during one. The old password ends with its grace period, also without replicas.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_login_fails_in_a_rotation() -> TestResult {
     let stack = start_with_administrator("rotation").await?;
@@ -172,6 +172,8 @@ async fn no_login_fails_in_a_rotation() -> TestResult {
         );
         in_use.store(index, Ordering::SeqCst);
     }
+    // The primary is then alone.
+    stack.lab().kill(&mysqld(ORD)).await?;
     let expired = json!({ "users": declaration["users"], "passwordGracePeriod": "1s" });
     let primary = stack.lab().site(PDX)?.address();
     eventually("the end of the old password", SCENARIO_TIMEOUT, async || {
