@@ -21,5 +21,6 @@ pub(crate) mod passwords;
 pub(crate) mod pins;
 pub(crate) mod restarts;
 pub(crate) mod route;
+pub(crate) mod rows;
 pub(crate) mod source;
 mod trust;

@@ -7,6 +7,7 @@ use bloodraven_types::sql::Account;
 use serde::{Deserialize, Serialize};
 
 use super::declaration::Grants;
+use crate::servers::rows::text;
 
 /// The key of an account's `ATTRIBUTE` that has its [`Record`].
 pub(super) const RECORD_KEY: &str = "bloodravenAccount";
@@ -43,12 +44,6 @@ pub(super) struct ServerState {
     pub(super) known_privileges: BTreeSet<String>,
     /// Whether a commit would wait for a replica to connect.
     pub(super) lacks_acknowledgers: bool,
-}
-
-type Row = BTreeMap<String, Option<String>>;
-
-fn text<'a>(row: &'a Row, column: &str) -> &'a str {
-    row.get(column).and_then(Option::as_deref).unwrap_or_default()
 }
 
 impl ServerState {

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use bloodraven_mysql::Administrator as Session;
 
-use super::statements::{Counters, Statement, number, text};
+use super::statements::{Counters, Statement};
+use crate::servers::rows::{number, text};
 
 /// InnoDB reports a transaction's start in the system's time zone.
 const SETTINGS: &str = "SET SESSION time_zone = 'SYSTEM', SESSION max_execution_time = 5000, @began = NOW(6); \

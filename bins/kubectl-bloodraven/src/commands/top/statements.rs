@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
-use bloodraven_prerequisites::Table;
+use bloodraven_types::sql::result::{Row, Table};
+use bloodraven_types::sql::tokens::tokens;
 
-type Row = BTreeMap<String, Option<String>>;
+use crate::servers::rows::{number, text};
 
 /// A full table counts all further digests in one row without a text.
 const OTHER_DIGESTS: &str =
@@ -127,36 +128,19 @@ fn subtract(after: &Table, before: &Table) -> Vec<Statement> {
 
 /// A prepared statement's text without its comments and numbers. It is cut at the first string, whose end depends on the session's SQL mode.
 fn without_values(text: &str) -> String {
-    let (mut rest, mut shown) = (text, String::new());
-    let is_in_word = |character: char| character.is_alphanumeric() || "_$".contains(character);
-    while let Some(first) = rest.chars().next() {
-        let until = |end: &str| rest.find(end).map_or(rest.len(), |index| index + end.len());
-        let word = rest.find(|character| !is_in_word(character)).unwrap_or(rest.len());
-        let (length, replacement) = match first {
-            '\'' | '"' => (rest.len(), Some("? …")),
-            '/' if rest.starts_with("/*") => (
-                rest.get(2..)
-                    .and_then(|inner| inner.find("*/"))
-                    .map_or(rest.len(), |end| end + 4),
-                Some(" "),
-            ),
-            '#' | '-' if first == '#' || rest.starts_with("--") => (until("\n"), Some(" ")),
-            '0'..='9' => (word, Some("?")),
-            _ => (word.max(first.len_utf8()), None),
-        };
-        let (token, following) = rest.split_at(length);
-        shown += replacement.unwrap_or(token);
-        rest = following;
+    let (mut shown, mut end) = (String::new(), 0);
+    for token in tokens(text) {
+        if token.start > end && !shown.is_empty() {
+            shown.push(' ');
+        }
+        if token.text.starts_with(['\'', '"']) {
+            return shown + "? …";
+        }
+        let is_number = token.text.starts_with(|first: char| first.is_ascii_digit());
+        shown += if is_number { "?" } else { token.text };
+        end = token.end();
     }
-    Vec::from_iter(shown.split_whitespace()).join(" ")
-}
-
-pub(super) fn text<'a>(row: &'a Row, column: &str) -> &'a str {
-    row.get(column).and_then(Option::as_deref).unwrap_or_default()
-}
-
-pub(super) fn number(row: &Row, column: &str) -> Option<u64> {
-    text(row, column).parse().ok()
+    shown
 }
 
 #[cfg(test)]

@@ -107,8 +107,8 @@ fn skip_comments(mut text: &str) -> &str {
             (text.strip_prefix("--")).is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace));
         text = if let Some(code) = text.strip_prefix("/*!") {
             code.trim_start_matches(|character: char| character.is_ascii_digit())
-        } else if text.starts_with("/*") {
-            after("*/")
+        } else if let Some(comment) = text.strip_prefix("/*") {
+            comment.split_once("*/").map_or("", |(_, rest)| rest)
         } else if let Some(rest) = text.strip_prefix("*/") {
             rest
         } else if is_dashed || text.starts_with('#') {
