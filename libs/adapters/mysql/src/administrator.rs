@@ -15,7 +15,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::connection::Connection;
 use crate::connector::{ConnectError, Connector};
-use crate::error_text::error_text;
+use crate::error_text::{error_text, is_hang_up};
 use crate::login::{self, LoginAttempt};
 use crate::options::{ClientTls, MysqlOptions};
 use crate::rows::row_to_text;
@@ -25,6 +25,9 @@ use crate::source;
 /// MySQL variant supports these.
 const SESSION_SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, SESSION sql_mode = '', SESSION lock_wait_timeout = 10, \
      SESSION wait_timeout = 604800";
+
+/// One for each time that a fence enables `offline_mode`: in the sidecar, in the guard, and to end the remaining sessions.
+const MAX_LOGIN_RETRIES: u8 = 3;
 
 /// The rows of one statement, keyed by lowercase column name. NULL is `None`.
 pub type TextRows = Vec<BTreeMap<String, Option<String>>>;
@@ -63,8 +66,8 @@ impl Administrator {
             address: address.clone(),
         };
         let attempt = LoginAttempt::new(&options.user, &options.tls, None);
-        let connected = connector.connect(connector.deadline()).await;
-        Self::begin(connected.map_err(|error| connect_error(&error, &attempt))?, attempt).await
+        let deadline = connector.deadline();
+        Self::log_in(attempt, || connector.connect(deadline)).await
     }
 
     /// Logs in as [`MysqlOptions::replication_user`].
@@ -80,8 +83,8 @@ impl Administrator {
             address: address.clone(),
         };
         let attempt = LoginAttempt::new(&options.replication_user, &connector.replica_tls(), None);
-        let connected = connector.connect_as_replica(connector.deadline()).await;
-        Self::begin(connected.map_err(|error| connect_error(&error, &attempt))?, attempt).await
+        let deadline = connector.deadline();
+        Self::log_in(attempt, || connector.connect_as_replica(deadline)).await
     }
 
     /// Logs in through a Unix socket.
@@ -98,14 +101,40 @@ impl Administrator {
             .user(Some(user))
             .pass(Some(password.expose_secret()));
         let attempt = LoginAttempt::new(user, &ClientTls::default(), None);
-        let connected = Connection::open(options).await;
-        Self::begin(connected.map_err(|error| query_error(&error, &attempt))?, attempt).await
+        let connect = || async {
+            let opened = Connection::open(options.clone()).await;
+            opened.map_err(|source| ConnectError::Client {
+                address: socket.display().to_string(),
+                source,
+                advice: String::new(),
+            })
+        };
+        Self::log_in(attempt, connect).await
     }
 
-    async fn begin(mut connection: Connection, attempt: LoginAttempt) -> Result<Self, AdministratorError> {
-        let set = connection.query(SESSION_SETTINGS).await;
-        set.map_err(|error| query_error(&error, &attempt))?;
-        Ok(Self { connection, attempt })
+    /// Starts again if the server hangs up. A fence enables `offline_mode`, which ends every connection that has not logged in
+    /// yet, even an administrator's.
+    async fn log_in<F>(attempt: LoginAttempt, connect: impl Fn() -> F) -> Result<Self, AdministratorError>
+    where
+        F: Future<Output = Result<Connection, ConnectError>>,
+    {
+        let mut retries = 0;
+        loop {
+            let (has_hung_up, error) = match connect().await {
+                Ok(mut connection) => match connection.query(SESSION_SETTINGS).await {
+                    Ok(_) => return Ok(Self { connection, attempt }),
+                    Err(error) => (is_hang_up(&error), query_error(&error, &attempt)),
+                },
+                Err(error) => (
+                    matches!(&error, ConnectError::Client { source, .. } if is_hang_up(source)),
+                    connect_error(&error, &attempt),
+                ),
+            };
+            if !has_hung_up || retries == MAX_LOGIN_RETRIES {
+                return Err(error);
+            }
+            retries += 1;
+        }
     }
 
     /// Executes one or more statements and returns the rows of each.

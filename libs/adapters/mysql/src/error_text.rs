@@ -54,6 +54,18 @@ pub(crate) fn is_tls_error(error: &Error) -> bool {
     }
 }
 
+/// Whether the server accepted the connection and then closed it without an error.
+pub(crate) fn is_hang_up(error: &Error) -> bool {
+    match error {
+        Error::Io(IoError::Io(cause)) => matches!(
+            cause.kind(),
+            ErrorKind::BrokenPipe | ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof
+        ),
+        Error::Driver(cause) => matches!(cause, DriverError::ConnectionClosed),
+        Error::Io(IoError::Tls(_)) | Error::Server(_) | Error::Other(_) | Error::Url(_) => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::{Error, ErrorKind};

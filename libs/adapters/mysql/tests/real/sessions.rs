@@ -3,7 +3,7 @@
 use std::assert_matches;
 use std::net::{IpAddr, Ipv6Addr, TcpListener};
 
-use bloodraven_mysql::{ClientTls, MysqlDatabase, MysqlOptions};
+use bloodraven_mysql::{Administrator, ClientTls, MysqlDatabase, MysqlOptions};
 use bloodraven_ports::{
     Database as _, DatabaseError, DatabaseSession as _, ReplicationSource, RoleStatements, ServerAddress,
 };
@@ -53,6 +53,34 @@ async fn killing_sessions_spares_replication() {
     session.kill(u64::from(application.id())).await.unwrap();
     let left = session.application_sessions().await.unwrap();
     assert!(left.iter().all(|session| session.user == "root"), "{left:?}");
+}
+
+/// An administrator logs in although a fence disconnects the applications in the middle of the handshake.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fence_does_not_fail_a_login() {
+    let lab = one_server("fenced-login").await;
+    let (server, mut admin) = (lab.site(SOURCE).unwrap().address(), root(&lab, SOURCE).await);
+    let listener = tokio::net::TcpListener::bind((server.ip(), 0)).await.unwrap();
+    let relayed = ServerAddress {
+        port: listener.local_addr().unwrap().port(),
+        ..address(&lab, SOURCE)
+    };
+    let relay = tokio::spawn(async move {
+        for is_first in [true, false] {
+            let (mut client, _) = listener.accept().await.unwrap();
+            let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
+            if is_first {
+                // With its greeting, the server has a session for the connection.
+                server.readable().await.unwrap();
+                let disconnect = "SET GLOBAL offline_mode = ON, GLOBAL offline_mode = OFF";
+                admin.query_drop(disconnect).await.unwrap();
+            }
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    let mut session = Administrator::connect(&options(&lab), &relayed).await.unwrap();
+    session.query("DO 0").await.unwrap();
+    eventually("the login has needed a second connection", async || relay.is_finished()).await;
 }
 
 /// A rejected login is `Refused`, while a server that does not respond is `Unreachable`.
