@@ -7,8 +7,8 @@
 //!             backup
 //! ```
 //!
-//! The journal is a sequence of entries that are never changed. A server reuses the GTIDs of discarded transactions, so
-//! a GTID identifies a transaction only together with its section.
+//! The journal is a sequence of entries that are never changed. A server may reuse the GTIDs of discarded transactions,
+//! so a GTID identifies a transaction only together with its section.
 //!
 //! # Why GTIDs are not enough
 //!
@@ -33,7 +33,9 @@
 //! timeline 1, which undoes the first restore.
 //!
 //! If the status no longer lists every promotion since the last entry, nobody knows what was kept. The section then begins with a
-//! break, which no plan crosses.
+//! break, which no plan crosses. The archiver also records a break if the primary lacks archived transactions or has reused the
+//! last archived GTID. Transactions that were purged before they were archived begin a section with a gap, which a plan crosses
+//! only if its backup contains them.
 
 mod automatic;
 mod format;

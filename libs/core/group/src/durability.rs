@@ -8,6 +8,10 @@
 //! Every acknowledged write is in the last promotion's GTID set, or was received by `k` members. A member that has
 //! restarted since its entry may have lost its copy.
 //!
+//! The invariant assumes that MySQL never gives up waiting. By default it falls back to asynchronous replication after a timeout,
+//! so Bloodraven sets the maximum timeout, `rpl_semi_sync_source_wait_no_replica`, and the wait point `AFTER_SYNC`. Disabling
+//! semi-sync, or a shutdown without a fence or the shutdown library, still reports success for the commits that are waiting.
+//!
 //! Once the topology manager has stopped all but `k − 1` members, no further commit is acknowledged, and the stopped members
 //! together have received every acknowledged transaction. `bloodraven_reconcile::replica` keeps the invariant between failovers.
 //!

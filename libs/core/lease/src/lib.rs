@@ -29,6 +29,9 @@
 //!
 //! # Safety argument
 //!
+//! Failed probes do not prove that a primary has stopped: it may be partitioned from the controllers and still serve clients.
+//! It must therefore fence itself by a deadline that the failover can compute without reaching it.
+//!
 //! Let D be the duration *recorded* in the lease, and r the time of the revocation. The former primary accepts writes
 //! at time t in only two cases:
 //!
@@ -36,14 +39,19 @@
 //!    one version. If that version is a renewal and was already read at o < r, no write was accepted in between, so t <
 //!    o + D.
 //! 2. The target's sidecar made a promise, before it consented, for a request sent at s. Then t < s + D ≤ the expiry of
-//!    that promise.
+//!    that promise. If the target is not one of the peers that the lease names, the holder never asks it, so one of those
+//!    peers must also consent, and its promise bounds t instead.
 //!
 //! Without one of the proofs of step 3, the target is made writable only after r (or o) + D + margin, and after that promise
 //! has expired. If the proof is that the acknowledgers have stopped, the former primary may still be writable, but its commits
 //! never return success. [`bloodraven_group::durability`] explains why.
 //!
-//! `tests/lease` tests the margins with drifting clocks. The simulator runs holders, peers and waiters whose processes pause and
-//! restart, and whose links fail in either direction.
+//! The argument assumes that monotonic clocks run at nearly the same rate, and that the sidecar or the guard can run when
+//! the deadline passes. If the whole host is suspended, neither can, and mysqld is briefly writable after it resumes. Only
+//! semi-synchronous replication keeps those commits from returning success.
+//!
+//! `tests/lease` tests the margins with clocks that run up to 1.5% fast or slow. The simulator runs holders, peers and waiters
+//! whose processes pause and restart, and whose links fail in either direction.
 //!
 //! # Example
 //!

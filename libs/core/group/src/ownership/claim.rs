@@ -10,7 +10,7 @@
 //! # Why reading it is not enough
 //!
 //! A process can be paused between reading the claim and sending a statement, and MySQL knows nothing about epochs. The role
-//! lock on the server closes that gap. A component first takes the lock, then reads the group uncached and calls [`check_claimed`],
+//! lock on the server closes that gap. A component takes the lock, then reads the group uncached and calls [`check_claimed`],
 //! and sends its statements in the session that holds the lock. Whoever takes the lock next kills that session.
 //!
 //! ```text
@@ -18,11 +18,12 @@
 //! the run      ends without an answer, and the claim passes to someone else
 //! component B  kills A's session, takes the role lock, reads the claim, and sees that pdx is still read-only
 //! promoter A   resumes, and its statement fails on the closed connection
-//! promoter A   takes the lock again, reads the claim, and gets NotLive
+//! promoter A   retries: it reads the claim, gets NotLive, and does not take the lock again
 //! ```
 //!
-//! Had A read the claim before it took the lock, its second attempt could have succeeded on the old answer. The type `Locked` in
-//! `bloodraven-ports` therefore offers the statements only after both steps, in this order.
+//! The claim is also read before the lock is taken, so that a stale component does not kill the current owner's session. That
+//! read is not sufficient: had A frozen right after it, A would take the lock from B and act on an outdated claim. The type
+//! `Locked` in `bloodraven-ports` therefore offers the statements only after a read under the lock.
 //!
 //! The claim only orders Bloodraven's own changes. It does not stop an unreachable primary; the write lease does.
 

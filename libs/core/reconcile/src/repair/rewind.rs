@@ -2,6 +2,7 @@
 //!
 //! A commit that waits for an acknowledgement is in the binary log, but only prepared in InnoDB. Crash recovery commits it if the
 //! log has it, and otherwise rolls it back. InnoDB keeps the GTIDs of what it had committed, so a cut cannot hide those.
+//! The sidecar therefore cuts only after a crash, and only a tail of uncommitted, uncompressed changes to InnoDB rows.
 //!
 //! Replicas and other readers may have received the tail. The server therefore gets a new UUID with the cut, and the tail's GTIDs
 //! are never assigned again.

@@ -4,6 +4,9 @@
 //! lacks. It is repeated once the head's replication has stopped. A source that is itself a group would make its primary writable
 //! again, so it must have become a standby first, which the request states.
 //!
+//! The proof exempts a managed provider's heartbeats, which continue under `read_only`. The topology manager also waits while the
+//! head has a prepared XA transaction, because a read-only source can still commit it.
+//!
 //! # Example
 //!
 //! Bloodraven does not control the source, so it cannot fence it, or make it hold a lease. It can only observe that writes have stopped.
