@@ -34,13 +34,16 @@ async fn up(hint: &str, engine: CacheImplementation) -> TestResult<Stack> {
     println!("cache engine: {engine:?}");
     let mut options = StackOptions::for_test(hint).with_cache(engine, json!({}));
     options.lab.apis.push("apps/v1".to_owned());
-    let stack = Stack::up(options).await?;
+    // A running admission controller would move the master away from a pod that is deleted.
+    let stack = Box::pin(Stack::provision(options)).await?;
     let pods = Api::<Pod>::default_namespaced(stack.lab().kube_client("admin").await?);
     for site in SITES {
         pods.delete(&format!("{}-0", name(site)), &DeleteParams::default())
             .await?;
         create_pod(&pods, site, "first").await?;
     }
+    stack.start_components().await?;
+    stack.wait_until_settled().await?;
     wait_until_ready_at(&stack, "iad").await?;
     Ok(stack)
 }
