@@ -77,11 +77,12 @@ impl Server {
         }
     }
 
-    /// `gtid_owned`. A fence has waited for the disk.
+    /// `gtid_owned`. A fence has waited for the disk, and for the commit of a long write that blocked it.
     pub(crate) fn owned_gtid_set(&self) -> GtidSet {
         let flushing = self.flushing.iter().filter(|_| self.accepts_writes());
+        let waiting = self.waiting.iter().filter(|_| !self.super_read_only);
         let mut owned = GtidSet::new();
-        for PendingCommit { transaction, .. } in flushing.chain(&self.waiting) {
+        for PendingCommit { transaction, .. } in flushing.chain(waiting) {
             // Transaction numbers start at 1, so the interval is valid.
             let _ = owned.insert_interval(
                 transaction.origin.as_uuid(),
