@@ -238,6 +238,9 @@ pub struct Test {
     /// Run the full-stack tests on a release build of the components.
     #[arg(long)]
     pub release: bool,
+    /// How many full stacks run at once. Two slow cores suffice for two, and two fast ones for three.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..))]
+    pub stacks: u8,
     /// Use `cargo test` even if cargo-nextest is installed.
     #[arg(long)]
     pub no_nextest: bool,

@@ -44,7 +44,7 @@ fn run_and_count(
     let mut command = workspace.cargo(["test", "--workspace", "--no-fail-fast"]);
     command.args(targets).arg("--").args(own);
     if level == Level::Lab {
-        command.args(["--test-threads=2", "--show-output"]);
+        command.args([&format!("--test-threads={}", selection.stacks), "--show-output"]);
     }
     set_environment(workspace, selection, &mut command);
     let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;

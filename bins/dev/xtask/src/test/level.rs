@@ -19,6 +19,8 @@ pub(crate) struct Selection<'a> {
     pub(crate) changed: Option<&'a [String]>,
     /// The directory of the components to test.
     pub(crate) programs: &'a Path,
+    /// How many full stacks run at once.
+    pub(crate) stacks: usize,
 }
 
 /// The results of a level.

@@ -91,6 +91,7 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         long,
         changed: changed.as_deref(),
         programs: &programs,
+        stacks: options.stacks.into(),
     };
     let is_simulation_beside =
         long != LongTests::None && options.filter.is_none() && on_servers && levels.contains(&Level::Simulation);

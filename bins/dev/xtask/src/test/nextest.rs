@@ -13,8 +13,8 @@ use serde::Deserialize;
 use super::level::{Count, Selection, ignore_reason, is_provided, needs_servers, provided, test_targets};
 use super::{junit, set_environment, stacks};
 
-/// The number of concurrent full stacks, as in `.config/nextest.toml`.
-const STACKS: usize = 2;
+/// The test threads that a full stack takes in `.config/nextest.toml`.
+const THREADS_PER_STACK: usize = 3;
 
 /// Test targets that need real servers, in nextest's filter language.
 const SERVER_TESTS: &str = "kind(test) & binary(/^(real|e2e.*)$/)";
@@ -69,12 +69,15 @@ pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>)
     let mut command = nextest(workspace, "run", level, &expression, selection)?;
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     command.arg("--run-ignored=all");
-    if level != Level::Lab {
+    let threads = if level == Level::Lab {
+        selection.stacks * THREADS_PER_STACK
+    } else {
         // Use more threads than a small machine has CPUs: many tests mostly wait.
-        command.arg(format!("--test-threads={}", processors.max(3)));
-    }
+        processors.max(3)
+    };
+    command.arg(format!("--test-threads={threads}"));
     // By default, each Go server would spin on all CPUs and collect garbage frequently.
-    let share = (processors / STACKS).max(1);
+    let share = (processors / selection.stacks).max(1);
     command.env("GOMAXPROCS", share.to_string()).env("GOGC", "400");
     let mut count = run_and_count(workspace, level, command)?;
     count.skipped.extend(skipped);
@@ -169,11 +172,11 @@ fn ignored(
 mod tests {
     use super::*;
 
-    /// The nextest configuration applies the same concurrency limit when nextest is run directly.
+    /// The nextest configuration applies the default concurrency limit when nextest is run directly.
     #[test]
     fn nextest_itself_knows_the_tests_on_servers() {
         let config = include_str!("../../../../../.config/nextest.toml");
         assert!(config.contains(&format!("filter = '{SERVER_TESTS}'")), "{SERVER_TESTS}");
-        assert!(config.contains(&format!("servers = {{ max-threads = {} }}", STACKS * 3)));
+        assert!(config.contains(&format!("servers = {{ max-threads = {} }}", 2 * THREADS_PER_STACK)));
     }
 }
