@@ -50,9 +50,9 @@ impl<'a> Token<'a> {
 
 /// The tokens outside of comments. The content of a versioned comment is code.
 pub fn tokens(statement: &str) -> impl Iterator<Item = Token<'_>> {
-    let (mut rest, mut depth) = (statement, 0_usize);
+    let (mut rest, mut depth, mut is_versioned) = (statement, 0_usize, false);
     std::iter::from_fn(move || {
-        rest = skip_comments(rest);
+        rest = skip_comments(rest, &mut is_versioned);
         let first = rest.chars().next()?;
         let length = if QUOTES.contains(&first) {
             quoted_length(rest, first)
@@ -99,17 +99,20 @@ fn is_in_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || "_$".contains(character) || !character.is_ascii()
 }
 
-fn skip_comments(mut text: &str) -> &str {
+/// `is_versioned` is whether a versioned comment is open. Elsewhere, `*/*` is a star before a comment.
+fn skip_comments<'a>(mut text: &'a str, is_versioned: &mut bool) -> &'a str {
     loop {
         text = text.trim_start();
         let after = |end: &str| text.split_once(end).map_or("", |(_, rest)| rest);
         let is_dashed =
             (text.strip_prefix("--")).is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace));
         text = if let Some(code) = text.strip_prefix("/*!") {
+            *is_versioned = true;
             code.trim_start_matches(|character: char| character.is_ascii_digit())
         } else if let Some(comment) = text.strip_prefix("/*") {
             comment.split_once("*/").map_or("", |(_, rest)| rest)
-        } else if let Some(rest) = text.strip_prefix("*/") {
+        } else if let Some(rest) = text.strip_prefix("*/").filter(|_| *is_versioned) {
+            *is_versioned = false;
             rest
         } else if is_dashed || text.starts_with('#') {
             after("\n")
