@@ -30,6 +30,7 @@ use crate::commands::sql::Sql;
 use crate::commands::status::Status;
 use crate::commands::top::Top;
 use crate::commands::verify::Verify;
+use crate::commands::volumes::Volumes;
 use crate::console::Ui;
 
 /// Inspect and operate MySQL failover groups.
@@ -220,6 +221,9 @@ pub(crate) enum Verb {
         /// The chart's plan, as JSON.
         plan: String,
     },
+    /// The chart's hook before an upgrade that changes the size of volumes: expand them, and replace their StatefulSets.
+    #[command(hide = true)]
+    Volumes(Volumes),
     /// Other tools' names for promote. It runs nothing, because their arguments mean other things.
     #[command(hide = true, alias = "switchover", disable_help_flag = true)]
     Failover {

@@ -32,7 +32,7 @@ use crate::cluster::api::ApiServer;
 use crate::cluster::failure;
 use crate::commands::{
     accounts, ack_hold, backup, cancel, check_source, choose, claim, cutover, doctor, errant, explain, hold, pause,
-    prepare, presync, promote, reclone, retire, rollout, runbook, runs, seed, shell, sql, status, top, verify,
+    prepare, presync, promote, reclone, retire, rollout, runbook, runs, seed, shell, sql, status, top, verify, volumes,
 };
 use crate::operations::site_change;
 use crate::output::{exit, terminal};
@@ -157,6 +157,7 @@ async fn dispatch(server: &ApiServer, arguments: &Arguments) -> anyhow::Result<u
         Verb::Top(options) => top::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,
         Verb::Presync { plan } => presync::run(server, plan).await,
+        Verb::Volumes(options) => volumes::run(server, options).await,
         Verb::Doctor(options) => doctor::run(server, options).await,
     }
 }

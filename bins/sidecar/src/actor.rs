@@ -9,7 +9,8 @@ use bloodraven_controllers::sidecar::{
     GroupSource, IncomingRequest, Report, SidecarContext, SidecarLoop, follow_settings,
 };
 use bloodraven_kubernetes::{
-    ConnectOptions, GroupEvent, KubernetesLeases, KubernetesStore, StoreOptions, watch_group_sparingly,
+    ConnectOptions, GroupEvent, KubernetesLeases, KubernetesStore, KubernetesVolumes, StoreOptions,
+    watch_group_sparingly,
 };
 use bloodraven_lease::ServerState;
 use bloodraven_lease::sidecar::{Notice, PersistedState};
@@ -36,6 +37,7 @@ use crate::roles::Roles;
 use crate::saved_tails::SavedTails;
 use crate::shutdown::{FenceMark, ShutdownFence};
 use crate::shutdown_watch::ShutdownWatch;
+use crate::volume::Grower;
 use crate::{keyring, purger, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
@@ -120,7 +122,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         offline_mode_lock: Arc::default(),
         group: group.clone(),
         server: Arc::new(LocalServer::new(local_server_options(config))),
-        leases: KubernetesLeases::new(client, context.clock, REQUEST_TIMEOUT),
+        leases: KubernetesLeases::new(client.clone(), context.clock, REQUEST_TIMEOUT),
         peers: SidecarClient::new(credentials.clone(), Some(site.clone()), REQUEST_TIMEOUT)
             .with_allowed_hosts(common.mysql.allowed_hosts()?),
         file: PromiseFile::open(&own.state_dir)?,
@@ -131,8 +133,14 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let listener = listen(own.listen)
         .await
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
-    start_space_reports(context, Arc::clone(&ctx.server));
+    start_reports(context, Arc::clone(&ctx.server));
     let (latest_group, groups) = watch::channel(None);
+    start_grower(
+        context,
+        KubernetesVolumes::new(client, &group.namespace),
+        &site,
+        groups.clone(),
+    );
     let (shutdown, exit) = start_shutdown_watch(context, Arc::clone(&ctx.server), groups.clone()).await;
     let (requests, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     let (served, cancel) = (credentials.clone(), exit.clone());
@@ -183,10 +191,30 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     Ok(())
 }
 
-fn start_space_reports(context: &Context<SidecarConfig>, server: Arc<LocalServer>) {
+fn start_reports(context: &Context<SidecarConfig>, server: Arc<LocalServer>) {
     let cancel = context.cancel.clone();
-    context.tasks.spawn_loop("free-space", async move {
-        cancel.run_until_cancelled(server.report_free_space()).await;
+    context.tasks.spawn_loop("reports", async move {
+        let reports = futures::future::join(server.report_free_space(), crate::activity::export(&server));
+        cancel.run_until_cancelled(Box::pin(reports)).await;
+        Ok::<(), BoxError>(())
+    });
+}
+
+fn start_grower(
+    context: &Context<SidecarConfig>,
+    volumes: KubernetesVolumes,
+    site: &SiteName,
+    groups: watch::Receiver<Option<Group>>,
+) {
+    let grower = Grower {
+        volumes,
+        site: site.clone(),
+        directory: context.config.sidecar.state_dir.clone(),
+        groups,
+    };
+    let cancel = context.cancel.clone();
+    context.tasks.spawn_loop("volume", async move {
+        cancel.run_until_cancelled(grower.run()).await;
         Ok::<(), BoxError>(())
     });
 }

@@ -7,6 +7,7 @@
 //! Lease ─replies┘                          └─► server: super_read_only, offline_mode, guard's lock, SIGKILL
 //! ```
 
+mod activity;
 mod actor;
 mod config;
 mod keyring;
@@ -20,6 +21,8 @@ mod saved_tails;
 mod shutdown;
 mod shutdown_library;
 mod shutdown_watch;
+mod slow_log;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -31,6 +34,7 @@ fn main() -> ExitCode {
     match std::env::args_os().nth(1).as_ref().and_then(|word| word.to_str()) {
         Some("keyring") => return keyring::run(std::env::args_os().skip(1)),
         Some("install-shutdown-library") => return shutdown_library::run(std::env::args_os().skip(1)),
+        Some("slow-log") => slow_log::run(std::env::args_os().skip(1)),
         Some(_) | None => {}
     }
     bloodraven_service::Service::new(
@@ -38,7 +42,10 @@ fn main() -> ExitCode {
         env!("CARGO_PKG_VERSION"),
         "Holds the write lease for the local MySQL server and fences the server if the lease cannot be kept.",
     )
-    .describe(report::describe_metrics)
+    .describe(|| {
+        report::describe_metrics();
+        activity::describe_metrics();
+    })
     .run(start)
 }
 

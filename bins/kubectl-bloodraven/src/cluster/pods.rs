@@ -20,6 +20,9 @@ use super::api::ApiServer;
 /// The default of `terminationGracePeriodSeconds` in Kubernetes.
 const DEFAULT_GRACE_PERIOD_SECONDS: u64 = 30;
 
+/// The annotation of the chart's pods that has mysqld's option file.
+pub(crate) const OPTION_FILE_ANNOTATION: &str = "bloodraven.shipstream.io/my.cnf";
+
 /// A pod as returned by the API server.
 pub(crate) struct Pod(DynamicObject);
 
@@ -82,7 +85,7 @@ impl Pod {
 
     /// Whether it is a server of the `mysql-group` chart.
     pub(crate) fn is_from_chart(&self) -> bool {
-        self.0.annotations().contains_key("bloodraven.shipstream.io/my.cnf")
+        self.0.annotations().contains_key(OPTION_FILE_ANNOTATION)
     }
 
     /// The directory in which a regular container has all files of this Secret.
@@ -168,9 +171,9 @@ impl Pod {
         let is_sidecar = |container: &&Value| {
             let words = items(container, "/command").chain(items(container, "/args"));
             let mut words = words.filter_map(Value::as_str);
-            // Other containers run the same program to build the server's keyring, and to install its library.
+            // Other containers run the same program to build the server's keyring, to install its library, and to print its slow log.
             words.any(|word| word.ends_with("bloodraven-sidecar"))
-                && !matches!(words.next(), Some("keyring" | "install-shutdown-library"))
+                && !matches!(words.next(), Some("keyring" | "install-shutdown-library" | "slow-log"))
         };
         self.containers().find(is_sidecar)?.get("name")?.as_str()
     }

@@ -27,6 +27,7 @@ pub(crate) mod sql;
 pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod verify;
+pub(crate) mod volumes;
 
 #[cfg(test)]
 mod claims_tests;

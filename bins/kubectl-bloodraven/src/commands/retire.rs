@@ -82,6 +82,10 @@ fn check(group: &Group, site: &SiteName, is_destroyed: bool) -> anyhow::Result<C
     let pause = site_change::pause(group, site)?;
     let mut rest = group.spec.clone();
     rest.sites.retain(|other| other.name != *site);
+    ensure!(
+        !rest.has_one_site(),
+        "without it, no site could take over; add its replacement first"
+    );
     if let Some(problem) = bloodraven_crd::validate(&rest).first() {
         bail!("without it, {problem}");
     }

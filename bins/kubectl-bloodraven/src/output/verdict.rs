@@ -138,6 +138,7 @@ fn failover_readiness(group: &Group, liveness: &Liveness, conditions: &[Conditio
         Some(found) if found.reason == reason::FAILOVER_IN_PROGRESS => {
             Level::Changing.explained("Pending", &found.message)
         }
+        Some(found) if found.reason == reason::ONE_SITE => Level::Neutral.explained("None", &found.message),
         Some(found) if found.status != "True" => not_ready(found.message.clone()),
         Some(found) => describe_ended_lease(group, liveness, now)
             .map_or_else(|| Level::Healthy.explained("Ready", &found.message), not_ready),

@@ -157,8 +157,16 @@ pub(crate) async fn resolve_accounts(
     Ok(known)
 }
 
-/// The controllers' account, if the group has its own. They already send it to every host in the group's spec.
-pub(crate) async fn controllers_credentials(server: &ApiServer, group: &Group) -> anyhow::Result<Option<Credentials>> {
+/// The `given` account, or else the controllers', if the group has its own. They already send it to every host in the group's spec.
+pub(crate) async fn given_or_controllers(
+    server: &ApiServer,
+    group: &Group,
+    access: &Access,
+    given: Option<&Administrator>,
+) -> anyhow::Result<Option<Credentials>> {
+    if let Some(given) = given {
+        return Ok(Some(given.credentials_for(group, access)?.clone()));
+    }
     let account = read_own_account(server, group, Role::Controllers).await?;
     Ok(account.map(|(user, password)| Credentials {
         user: user.unwrap_or_else(|| Role::Controllers.default_user().to_owned()),

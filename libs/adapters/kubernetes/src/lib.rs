@@ -38,6 +38,7 @@ mod store;
 mod taints;
 mod terminating;
 mod tolerations;
+mod volumes;
 mod watch;
 mod watch_api;
 
@@ -56,6 +57,7 @@ pub use publication::KubernetesPublication;
 pub use store::{KubernetesStore, StoreOptions};
 pub use taints::KubernetesTaints;
 pub use terminating::{watch_stopping_primaries, watch_terminating_caches, watch_terminating_pods};
+pub use volumes::{BoundClaim, KubernetesVolumes};
 pub use watch::{GroupEvent, watch_group, watch_group_sparingly, watch_groups};
 
 /// The field manager of every write and the reporting controller of every Event, shared by all components.

@@ -75,7 +75,7 @@ pub use free_space::FreeSpace;
 pub use guard::{GUARD_EVENT, GUARD_LOCK, GUARD_SCHEMA};
 pub use host::{Host, InvalidHost};
 pub use inserts::{Insert, Inserts, SELECT_DEFAULTS, select_json};
-pub use local::{BinaryLogs, LocalOptions, LocalServer, PurgeBlocker, PurgeSuspect, VolumeSpace};
+pub use local::{Activity, BinaryLogs, LocalOptions, LocalServer, PurgeBlocker, PurgeSuspect, VolumeSpace};
 pub use options::{ClientTls, MysqlOptions, ReplicationTls};
 pub use pinning::{Pin, PinError};
 pub use session::MysqlSession;

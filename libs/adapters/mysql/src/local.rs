@@ -1,7 +1,7 @@
 //! Probes, fences and guards the MySQL server next to a sidecar. Nothing in this module makes the server writable.
 //!
 //! ```text
-//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs ── semi-sync
+//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs ── semi-sync ── activity
 //! ```
 //!
 //! The connections are separate, so that a hung one blocks no other.
@@ -11,6 +11,7 @@
 //! reported to the guard has expired (X-LEASE-06). The account needs `SYSTEM_VARIABLES_ADMIN`, `CONNECTION_ADMIN` and
 //! access to the guard's table, but no privileges on other data. Only the purge of binary logs needs more.
 
+mod activity;
 mod binary_logs;
 mod semi_sync;
 mod shutdown;
@@ -28,6 +29,7 @@ use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
 use tokio::sync::Mutex;
 
+pub use self::activity::Activity;
 pub use self::binary_logs::{BinaryLogs, PurgeBlocker, PurgeSuspect, VolumeSpace};
 use self::shutdown::WriteState;
 use crate::connection::query;
@@ -84,6 +86,7 @@ pub struct LocalServer {
     space: Mutex<Option<Conn>>,
     logs: Mutex<Option<Conn>>,
     semi_sync: Mutex<Option<Conn>>,
+    activity: Mutex<Option<Conn>>,
     /// Whether the last statement about semi-sync needed the names of the old plugin.
     has_legacy_plugin: AtomicBool,
 }
@@ -280,6 +283,7 @@ impl LocalServer {
             space: Mutex::default(),
             logs: Mutex::default(),
             semi_sync: Mutex::default(),
+            activity: Mutex::default(),
             has_legacy_plugin: AtomicBool::default(),
         }
     }

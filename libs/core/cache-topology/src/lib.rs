@@ -34,7 +34,7 @@ pub use pairing::{Pairing, evaluate_pairing};
 pub use plan::{CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology};
 pub use roles::is_attached;
 pub use staleness::{record_candidate, record_master};
-pub use takeover::{is_vacated, timeout_seconds, vacate_request};
+pub use takeover::{is_vacated, timeout_seconds};
 use view::View;
 
 use crate::master::MasterState;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_group::{deadlines, primary};
 use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::CacheRole;
-use bloodraven_types::{ConfigDuration, Group, SiteName, StepState, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, SiteName, StepState, Timestamp, expiring};
 
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheTopology, is_ready_replica};
 use super::view::View;
@@ -24,19 +24,9 @@ pub fn timeout_seconds(wanted: Duration, max_sync_wait: ConfigDuration) -> u64 {
     timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)
 }
 
-/// The value of [`VACATE_CACHE`].
-pub fn vacate_request(site: &SiteName, until: Timestamp) -> String {
-    format!("{site}:until={}", until.whole_seconds())
-}
-
-/// Whether the master is kept away from the site at this time. The request expires, because its writer may have been killed.
+/// Whether the master is kept away from the site at this time.
 pub fn is_vacated(group: &Group, site: &SiteName, time: Timestamp) -> bool {
-    let until = group
-        .annotation(VACATE_CACHE)
-        .and_then(|request| request.strip_prefix(site.as_str())?.strip_prefix(":until="));
-    until
-        .and_then(|until| until.parse().ok())
-        .is_some_and(|until: Timestamp| time < until)
+    expiring::is_requested(group, VACATE_CACHE, site, time)
 }
 
 /// Plans a takeover by the cache at the primary's site, once that cache has been ready for `failureThreshold` polls. A donor has

@@ -66,14 +66,14 @@ pub fn revoke_lease(lease: &WriteLease) -> LeaseContent {
 /// A grant to a server that is about to become writable, or that stays writable.
 ///
 /// A grant never shortens the duration; only the holder's own renewal does. The new holder may be unable to read the
-/// grant, and then relies on at least the previously recorded duration.
+/// grant, and then relies on at least the previously recorded duration. For the same reason, a holder that is its own peer stays that.
 pub fn grant_lease(lease: &WriteLease, to: &HolderIdentity, duration: LeaseDuration) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Held,
         holder: to.clone(),
         duration: duration.max(lease.duration),
         epoch: lease.epoch.next(),
-        peers: None,
+        peers: (lease.peers.clone()).filter(|peers| lease.holder == *to && peers.contains(&to.site)),
     }
 }
 

@@ -68,6 +68,12 @@
 //!
 //! Nobody had to reach `iad`, and no two clocks were compared: each side measures a duration on its own. If only the API server
 //! had been unreachable, `pdx` would have kept promising, and `iad` would have stayed writable.
+//!
+//! # A group of one site
+//!
+//! The only site names itself as its peer, and always has its own promise, so it stays writable without the API server. Nobody asks
+//! a former holder for its consent. A site that is added later therefore cannot wait such a lease out: it needs one of the proofs of
+//! step 3, until a renewal shows that the holder knows of it.
 
 pub mod change;
 pub mod holder;

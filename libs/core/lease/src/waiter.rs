@@ -372,6 +372,19 @@ mod tests {
         assert_eq!(waiter.verdict(&sjc, at(21_000)), Verdict::MakeWritable(Proof::Expired));
     }
 
+    /// X-LEASE-02: no time ends the lease of a group's only site, also after it was granted to that site again.
+    #[test]
+    fn a_holder_that_is_its_own_peer_must_be_seen_to_stop() {
+        let (pdx, mut held) = (holder("pdx", 2), lease(LeaseState::Held, 10, 1));
+        held.peers = Some([held.holder.site.clone()].into());
+        held.peers = crate::change::grant_lease(&held, &held.holder, held.duration).peers;
+        let mut waiter = Waiter::from_revocation(revoked_lease(&held), at(0));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
+        assert_matches!(waiter.verdict(&pdx, at(600_000)), Verdict::NoConsent { .. });
+        waiter.record_fence_proof(held.holder.server_uuid);
+        assert_eq!(waiter.verdict(&pdx, at(0)), Verdict::MakeWritable(Proof::FenceRead));
+    }
+
     /// X-LEASE-01: a second revocation restarts the wait, with the longest duration seen.
     #[test]
     fn a_second_revocation_counts_from_zero() {

@@ -30,6 +30,11 @@ pub const ROTATING_KEYRING: &str = "bloodraven.shipstream.io/rotating-keyring";
 /// Set by `rollout` before it restarts the cache at the primary's site: `<site>:until=<time>`. Until then, another candidate's
 /// cache is the master.
 pub const VACATE_CACHE: &str = "bloodraven.shipstream.io/vacate-cache";
+/// Set by `rollout` before it moves the primary away from an outdated pod: `<site>:until=<time>`. Until then, a planned failover from
+/// that site ignores a cooldown that no emergency failover has caused.
+pub const ROLLING_OUT: &str = "bloodraven.shipstream.io/rolling-out";
+/// Set by the `mysql-group` chart: the size up to which the sidecars grow their volumes, such as `100Gi`.
+pub const MAX_VOLUME_SIZE: &str = "bloodraven.shipstream.io/max-volume-size";
 /// Cancels a planned failover that is waiting in admission: `<runID>`. Removing the request annotation, while it is
 /// still present, has the same effect. This annotation is removed when the run ends.
 pub const CANCEL: &str = "bloodraven.shipstream.io/cancel-planned-failover";

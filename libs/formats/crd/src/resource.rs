@@ -51,9 +51,9 @@ use crate::status::StatusBlock;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MysqlFailoverGroupSpec {
-    /// The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. A site cannot be renamed,
+    /// The sites of the group: 1 to 16. The only site, or else at least two, have the role PrimaryCandidate. A site cannot be renamed,
     /// and can be removed only after it was retired.
-    #[schemars(length(min = 2, max = 16))]
+    #[schemars(length(min = 1, max = 16))]
     pub sites: Vec<SiteSpec>,
     /// The sites that `kubectl bloodraven retire` has taken out of service for good. They count as ReadOnly until they are removed
     /// from `sites`, and their names cannot be used again.

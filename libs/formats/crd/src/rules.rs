@@ -147,8 +147,8 @@ pub(crate) struct NodeRule {
 pub(crate) const NODE_RULES: &[NodeRule] = &[
     NodeRule {
         path: "sites",
-        rule: "self.filter(site, site.role == 'PrimaryCandidate').size() >= 2",
-        message: "at least two sites must have the role PrimaryCandidate",
+        rule: "self.filter(site, site.role == 'PrimaryCandidate').size() >= (self.size() == 1 ? 1 : 2)",
+        message: "the only site, or else at least two sites, must have the role PrimaryCandidate",
     },
     NodeRule {
         path: "",

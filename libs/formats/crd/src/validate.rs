@@ -11,7 +11,7 @@ use bloodraven_types::{Group, GroupSpec, SiteRole, SiteSpec};
 use crate::rules::DURATION_RULES;
 
 /// How many sites a group may have.
-const SITE_COUNT_RANGE: RangeInclusive<usize> = 2..=16;
+const SITE_COUNT_RANGE: RangeInclusive<usize> = 1..=16;
 /// The allowed range of a probe threshold.
 const THRESHOLD_RANGE: RangeInclusive<u32> = 1..=100;
 /// How many sites a write may wait for.
@@ -166,12 +166,12 @@ fn validate_sites(spec: &GroupSpec, problems: &mut Problems) {
         .iter()
         .filter(|site| site.role == SiteRole::PrimaryCandidate)
         .count();
-    if candidates < 2 {
+    if candidates < spec.sites.len().min(2) {
         problems.add(
             field(),
             names(&spec.sites),
             format!("has {candidates} sites with the role PrimaryCandidate"),
-            "give at least two sites that role, so that a failover has a target",
+            "give that role to the only site, or else to at least two, so that a failover has a target",
         );
     }
     let (mut seen, mut endpoints) = (BTreeSet::new(), BTreeSet::new());

@@ -64,7 +64,8 @@ impl Stack {
         while let Some(problem) = self.sidecar_problem(&active).await {
             wait.retry_after(problem).await?;
         }
-        if self.read_group().await?.spec.wait_count().is_some() {
+        let spec = self.read_group().await?.spec;
+        if spec.wait_count().is_some() && !spec.has_one_site() {
             self.wait_for_semi_sync().await?;
         }
         Ok(active)
@@ -116,7 +117,9 @@ impl Stack {
         if !has_sidecars {
             return None;
         }
-        for node in self.lab().sites() {
+        let group = self.read_group().await.ok();
+        let is_listed = |site: &str| group.as_ref().is_none_or(|group| group.site(&site.into()).is_some());
+        for node in self.lab().sites().iter().filter(|node| is_listed(&node.site)) {
             match self.fetch_sidecar_admin(&node.site, "/readyz").await {
                 Ok((200, _)) => {}
                 Ok((_, body)) => return Some(format!("{}: {}", node.site, body.trim())),

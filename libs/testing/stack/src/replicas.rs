@@ -94,6 +94,17 @@ impl Stack {
     /// # Errors
     /// If the replica is not running or does not respond.
     pub async fn fetch_replica_admin(&self, replica: Replica, path: &str) -> Result<String, StackError> {
+        let address = self.replica_admin_address(replica)?;
+        let answered = process::get(address, path).await;
+        let (_, body) = answered.map_err(|source| StackError::io("read", Path::new(path), source))?;
+        Ok(body)
+    }
+
+    /// The address of a replica's admin endpoints.
+    ///
+    /// # Errors
+    /// If it does not run.
+    pub fn replica_admin_address(&self, replica: Replica) -> Result<std::net::SocketAddr, StackError> {
         let address = {
             let processes = self.lock();
             let slot = processes
@@ -102,13 +113,10 @@ impl Stack {
             slot.and_then(|slot| slot.process.as_ref())
                 .and_then(Process::admin_address)
         };
-        let address = address.ok_or(StackError::State {
+        address.ok_or(StackError::State {
             program: replica.program,
             state: "does not serve admin endpoints",
-        })?;
-        let answered = process::get(address, path).await;
-        let (_, body) = answered.map_err(|source| StackError::io("read", Path::new(path), source))?;
-        Ok(body)
+        })
     }
 
     /// The PID of a running replica.

@@ -199,7 +199,9 @@ impl Stack {
         Ok(())
     }
 
-    fn sidecar_state_dir(&self, site: &str) -> PathBuf {
+    /// The directory in which a site's sidecar keeps its state.
+    #[must_use]
+    pub fn sidecar_state_dir(&self, site: &str) -> PathBuf {
         // In the chart, it shares the server's volume.
         let volume = self.lab.site(site).ok().and_then(|node| node.volume());
         volume.unwrap_or(&self.dir).join(format!("sidecar-{site}"))
@@ -311,10 +313,12 @@ impl Stack {
 
     /// Starts every sidecar and waits until its lease path is healthy. Returns `false` if there are no sidecars.
     pub(crate) async fn start_sidecars(&self) -> Result<bool, StackError> {
+        let group = self.read_group().await?;
         let plans: Vec<(String, Plan)> = {
             let slots = self.sidecar_slots();
             slots
                 .iter()
+                .filter(|(site, _)| group.site(&site.as_str().into()).is_some())
                 .map(|(site, slot)| (site.clone(), slot.plan.clone()))
                 .collect()
         };

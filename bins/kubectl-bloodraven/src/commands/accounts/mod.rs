@@ -12,17 +12,24 @@ mod server;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
 use bloodraven_types::SiteName;
 use clap::Args;
+use futures::StreamExt as _;
+use tokio::signal::unix::{SignalKind, signal};
 
+use self::declaration::Declaration;
 use self::server::ServerState;
 use crate::cluster::api::ApiServer;
 use crate::operations::on_primary::{self, Failure, OnPrimary, apply, lost, require_writable};
 use crate::output::exit::{self, report_error};
 use crate::servers::connections::value;
+
+/// How late an old password may be discarded.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// `accounts`.
 #[derive(Debug, Args)]
@@ -34,6 +41,9 @@ pub(crate) struct DeclaredAccounts {
     /// Only set changed passwords, and discard old ones whose grace period has ended.
     #[arg(long)]
     pub(crate) passwords_only: bool,
+    /// Keep running: apply the passwords as soon as one of their Secrets changes, and every minute.
+    #[arg(long, requires = "passwords_only", conflicts_with = "dry_run")]
+    pub(crate) watch: bool,
     /// Print the changes without making them.
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -51,6 +61,26 @@ pub(crate) async fn run(server: &ApiServer, options: &DeclaredAccounts) -> anyho
         Ok(declaration) => declaration,
         Err(error) => return Ok(report_error(exit::USAGE, &format!("nothing was changed: {error:#}"))),
     };
+    if !options.watch {
+        return apply_once(server, options, &declaration).await;
+    }
+    // A server must know a password before a pod that has read it logs in, so a timer alone would be too slow.
+    let mut changes = secrets::watch(server, declaration.users.iter().flat_map(BTreeMap::values));
+    // The first process of a container ignores a signal for which it has no handler.
+    let mut terminated = signal(SignalKind::terminate())?;
+    loop {
+        // Only the next pass can repair a failure, and it reports its own.
+        if let Err(error) = apply_once(server, options, &declaration).await {
+            eprintln!("error: {error:#}");
+        }
+        tokio::select! {
+            _ = tokio::time::timeout(RECHECK_INTERVAL, changes.next()) => {}
+            _ = terminated.recv() => return Ok(exit::SUCCESS),
+        }
+    }
+}
+
+async fn apply_once(server: &ApiServer, options: &DeclaredAccounts, declaration: &Declaration) -> anyhow::Result<u8> {
     let (passwords, problems) = secrets::read(server, declaration.users.as_ref().unwrap_or(&BTreeMap::new())).await?;
     // One missing Secret must not keep the other accounts' passwords from being rotated.
     if !problems.is_empty() && !options.passwords_only {
@@ -62,9 +92,9 @@ pub(crate) async fn run(server: &ApiServer, options: &DeclaredAccounts) -> anyho
     let code = on_primary::run(server, &options.primary, async |session, site| {
         let state = lock_and_read(session, site).await?;
         let statements = if options.passwords_only {
-            plan::plan_passwords(&declaration, &passwords, &state)
+            plan::plan_passwords(declaration, &passwords, &state)
         } else {
-            plan::plan_all(&declaration, &passwords, &state).map_err(refuse)?
+            plan::plan_all(declaration, &passwords, &state).map_err(refuse)?
         };
         if statements.is_empty() {
             return Ok(format!("the accounts on {site} are up to date"));

@@ -6,9 +6,11 @@ use anyhow::{Context as _, ensure};
 use aws_lc_rs::hmac;
 use bloodraven_types::kubectl;
 use bloodraven_types::sql::Account;
+use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
+use kube::runtime::{WatchStreamExt as _, watcher};
 use secrecy::{ExposeSecret as _, SecretString};
 
 use super::declaration::User;
@@ -17,6 +19,7 @@ use crate::servers::passwords::{decode_utf8, trim_password};
 
 /// The Job may read only the declared Secrets, so it cannot list them.
 const CONCURRENT_READS: usize = 16;
+const MAX_CHANGES_PER_PASS: usize = 4096;
 /// The limit of `caching_sha2_password`.
 const MAX_PASSWORD_BYTES: usize = 256;
 
@@ -58,6 +61,24 @@ pub(super) async fn read(
         }
     }
     Ok((passwords, problems))
+}
+
+/// Yields once for all changes of the users' Secrets since it was last polled, and after it has begun or resumed to watch them.
+pub(super) fn watch<'a>(server: &ApiServer, users: impl Iterator<Item = &'a User>) -> BoxStream<'static, ()> {
+    let api: Api<Secret> = Api::namespaced(server.client(), server.namespace());
+    let names = BTreeSet::from_iter(users.map(|user| user.secret.as_str()));
+    let watches = names.into_iter().map(|name| {
+        let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
+        watcher(api.clone(), config).default_backoff().applied_objects().boxed()
+    });
+    let changes = stream::select_all(watches)
+        .chain(stream::pending())
+        .filter_map(async |event| {
+            event
+                .inspect_err(|error| eprintln!("warning: cannot watch a Secret: {error}"))
+                .ok()
+        });
+    changes.ready_chunks(MAX_CHANGES_PER_PASS).map(drop).boxed()
 }
 
 fn extract(secret: &Secret, User { secret: name, key, .. }: &User) -> anyhow::Result<Password> {

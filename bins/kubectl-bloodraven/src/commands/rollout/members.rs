@@ -15,9 +15,12 @@ use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Preconditi
 use kube::{Api, Resource, ResourceExt};
 use serde_json::Value;
 
+use super::settings::LiveChange;
 use crate::cluster::api::ApiServer;
 use crate::cluster::pods::items;
 
+/// The label by which a StatefulSet tells its outdated pods.
+pub(super) const REVISION_LABEL: &str = "controller-revision-hash";
 /// The chart's volume of the Secret with the encryption keys.
 const KEY_VOLUME: &str = "bloodraven-keys";
 
@@ -51,6 +54,12 @@ pub(super) struct Member {
     pub(super) uid: Option<String>,
     pub(super) is_ready: bool,
     pub(super) is_outdated: bool,
+    /// The ControllerRevision of the pod.
+    pub(super) revision: Option<String>,
+    /// That of the StatefulSet's template. Absent until its latest change is processed.
+    pub(super) next_revision: Option<String>,
+    /// What brings the pod up to date without a restart.
+    pub(super) live_change: Option<LiveChange>,
     /// Whether mysqld did not start with the pod's settings. The server may be healthy with its previous ones.
     pub(super) has_rejected_settings: bool,
     /// Why the pod cannot be scheduled, or one of its containers does not run.
@@ -93,7 +102,7 @@ pub(super) async fn delete(server: &ApiServer, member: &Member) -> anyhow::Resul
 }
 
 /// Objects are read as JSON, because their typed deserializers are large.
-fn api<K: Resource<DynamicType = ()>>(server: &ApiServer) -> Api<DynamicObject> {
+pub(super) fn api<K: Resource<DynamicType = ()>>(server: &ApiServer) -> Api<DynamicObject> {
     Api::namespaced_with(server.client(), server.namespace(), &ApiResource::erase::<K>(&()))
 }
 
@@ -119,7 +128,10 @@ pub(super) fn find(group: &Group, sets: &[DynamicObject], pods: &[DynamicObject]
                 pod: name.clone(),
                 uid: pod.and_then(ResourceExt::uid),
                 is_ready: pod.is_some_and(is_ready),
-                is_outdated: pod.is_some() && labels.get("controller-revision-hash").map(String::as_str) != revision,
+                is_outdated: pod.is_some() && labels.get(REVISION_LABEL).map(String::as_str) != revision,
+                revision: pod.and(labels.get(REVISION_LABEL)).cloned(),
+                next_revision: revision.map(str::to_owned),
+                live_change: None,
                 has_rejected_settings: pod.is_some_and(has_rejected_settings),
                 start_problem: pod.and_then(start_problem),
                 next_series: image_series(set).filter(|_| workload == Workload::Mysql),

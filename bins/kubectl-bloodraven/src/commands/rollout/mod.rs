@@ -9,21 +9,26 @@ mod cache_upgrade;
 mod keys;
 mod members;
 mod plan;
+mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use bloodraven_cache_topology::vacate_request;
+use anyhow::Context as _;
 use bloodraven_group::claimant::Claimant;
 use bloodraven_group::encryption::rotation_mark;
-use bloodraven_types::annotation::{ROTATING_KEYRING, VACATE_CACHE};
+use bloodraven_group::ownership::claim::{Claim, holder};
+use bloodraven_types::annotation::{ROLLING_OUT, ROTATING_KEYRING, VACATE_CACHE};
+use bloodraven_types::expiring;
+use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState, kubectl};
 use clap::Args;
 
 use self::cache_upgrade::Outcome;
 use self::members::{Member, Workload};
-use self::plan::{Step, VACATE_PERIOD, controller_time, is_left_out, next_step};
+use self::plan::{Step, VACATE_PERIOD, controller_time, is_left_out, next_step, rollout_mark};
 use crate::clock;
 use crate::cluster::api::{ApiServer, WriteOutcome};
 use crate::cluster::pods;
@@ -40,6 +45,10 @@ use crate::values::{Kind, parse_duration, parse_group};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a step must stay the same before it is taken, so that the cache's status reflects a restart too.
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(3);
+/// How long to wait for the StatefulSet controller before the outdated pods are listed.
+const REVISION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server may take to accept its new settings.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the claim of a killed rollout delays an emergency failover.
 const CLAIM_TTL: ConfigDuration = ConfigDuration::seconds(10);
 
@@ -52,6 +61,9 @@ pub(crate) struct Rollout {
     /// List the outdated pods and the next step, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Succeed at once if no pod is outdated, instead of waiting until all are healthy.
+    #[arg(long)]
+    pub(crate) if_outdated: bool,
     /// Restart the cache master from a snapshot and then its replicas, for versions that cannot replicate to each other.
     /// Clients have no cache meanwhile.
     #[arg(long)]
@@ -86,7 +98,13 @@ pub(crate) async fn run(server: &ApiServer, options: &Rollout) -> anyhow::Result
             &server.missing_group_message(&options.group).await,
         ));
     }
-    let first = Snapshot::read(server, options).await?;
+    let mut first = Snapshot::read(server, options, &BTreeSet::new()).await?;
+    // Right after an upgrade, the StatefulSets do not tell yet which pods are outdated.
+    let deadline = Instant::now() + REVISION_TIMEOUT;
+    while first.members.iter().any(|member| member.next_revision.is_none()) && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        first = Snapshot::read(server, options, &BTreeSet::new()).await?;
+    }
     if first.members.is_empty() {
         let problem = format!(
             "no StatefulSet in namespace {} has pods of {}; check spec.sites[].podSelector",
@@ -101,6 +119,11 @@ pub(crate) async fn run(server: &ApiServer, options: &Rollout) -> anyhow::Result
         let is_refused = matches!(first.step, Step::Refuse(_));
         return Ok(if is_refused { exit::NOT_STARTED } else { exit::SUCCESS });
     }
+    let is_current =
+        |member: &Member| !member.is_outdated && member.next_revision.is_some() && !member.has_rejected_settings;
+    if options.if_outdated && !first.has_rotation_mark && first.members.iter().all(is_current) {
+        return Ok(exit::SUCCESS);
+    }
     // Prompt for the password now, so that the rest runs unattended.
     let login = passwords::administrator_credentials(server, &first.group, &options.access).await?;
     Box::pin(take_steps(server, options, login.as_ref())).await
@@ -110,9 +133,9 @@ async fn take_steps(server: &ApiServer, options: &Rollout, login: Option<&Admini
     let start = Instant::now();
     let mut step_start = start;
     let mut proposal: Option<Proposal> = None;
-    let mut last_reason = String::new();
+    let (mut last_reason, mut must_restart) = (String::new(), BTreeSet::new());
     loop {
-        let snapshot = Snapshot::read(server, options).await?;
+        let snapshot = Snapshot::read(server, options, &must_restart).await?;
         let earlier = proposal.take().filter(|earlier| earlier.snapshot.step == snapshot.step);
         let is_confirmed = earlier
             .as_ref()
@@ -126,6 +149,7 @@ async fn take_steps(server: &ApiServer, options: &Rollout, login: Option<&Admini
                 Some(reason.clone())
             }
             Step::Restart(_)
+            | Step::Reconfigure(_)
             | Step::FailOver { .. }
             | Step::MoveCache(_)
             | Step::UpgradeCaches(_)
@@ -144,21 +168,36 @@ async fn take_steps(server: &ApiServer, options: &Rollout, login: Option<&Admini
                 server.annotate(&snapshot.group, VACATE_CACHE, None).await?;
                 Some("letting the cache master return to the primary's site".to_owned())
             }
+            Step::Done if snapshot.group.annotation(ROLLING_OUT).is_some() => {
+                server.annotate(&snapshot.group, ROLLING_OUT, None).await?;
+                Some("restoring the cooldown".to_owned())
+            }
             // A request is no progress, or its renewals would keep the step from timing out.
             Step::MoveCache(site) => {
-                let request = vacate_request(
+                let request = expiring::request(
                     site,
                     controller_time(&snapshot.group, clock::now()).after(VACATE_PERIOD),
                 );
                 server.annotate(&snapshot.group, VACATE_CACHE, Some(&request)).await?;
                 Some(snapshot.step.to_string())
             }
-            Step::Restart(member) => restart(server, options, member).await?,
+            Step::Restart(member) => restart(server, options, member, &must_restart).await?,
+            Step::Reconfigure(member) => {
+                print_progress(start, &snapshot.step.to_string());
+                if let Err(error) = Box::pin(reconfigure(server, options, login, &snapshot.group, member)).await {
+                    print_progress(start, &format!("{member} needs a restart after all: {error:#}"));
+                    must_restart.insert(member.pod.clone());
+                }
+                None
+            }
             Step::UpgradeCaches(master) => match Box::pin(cache_upgrade::run(server, options, master, start)).await? {
                 Outcome::Completed => None,
                 Outcome::Postponed(reason) => Some(reason),
                 Outcome::Failed(problem) => return Ok(report_stop(exit::NOT_STARTED, &problem)),
             },
+            Step::FailOver { source, .. } if !mark_rollout(server, &snapshot.group, source).await? => {
+                Some("the group has changed".to_owned())
+            }
             Step::FailOver { source, target } => {
                 print_progress(start, &snapshot.step.to_string());
                 let request =
@@ -166,7 +205,9 @@ async fn take_steps(server: &ApiServer, options: &Rollout, login: Option<&Admini
                 match promotion::request(server, &options.group, &request, Some(options.timeout)).await? {
                     exit::SUCCESS => None,
                     // Another request came first. After a refusal or a cancellation the step would be the same.
-                    exit::NOT_STARTED if Snapshot::read(server, options).await?.step != snapshot.step => {
+                    exit::NOT_STARTED
+                        if Snapshot::read(server, options, &must_restart).await?.step != snapshot.step =>
+                    {
                         Some("another failover came first".to_owned())
                     }
                     code => return Ok(report_stop(code, "the failover did not succeed")),
@@ -205,6 +246,25 @@ async fn take_steps(server: &ApiServer, options: &Rollout, login: Option<&Admini
     }
 }
 
+/// Lets the failover ignore the cooldown. Returns `false` after a conflict.
+async fn mark_rollout(server: &ApiServer, group: &Group, primary: &SiteName) -> anyhow::Result<bool> {
+    let mark = rollout_mark(group, primary, clock::now());
+    Ok(server.annotate(group, ROLLING_OUT, Some(&mark)).await? == WriteOutcome::Done)
+}
+
+async fn reconfigure(
+    server: &ApiServer,
+    options: &Rollout,
+    login: Option<&Administrator>,
+    group: &Group,
+    member: &Member,
+) -> anyhow::Result<()> {
+    let login = passwords::given_or_controllers(server, group, &options.access, login).await?;
+    let login = login.context("the group has no Secret with an account of its own; pass --user or --secret")?;
+    let applied = settings::apply(server, group, &options.access, &login, member);
+    tokio::time::timeout(SETTINGS_TIMEOUT, applied).await?
+}
+
 /// Updates the guards, or says how to. They come last, because a guard needs the sidecar of its own release.
 async fn complete_rollout(
     server: &ApiServer,
@@ -213,7 +273,7 @@ async fn complete_rollout(
     snapshot: &Snapshot,
     start: Instant,
 ) -> anyhow::Result<u8> {
-    let has_guards = snapshot.group.spec.write_lease.enabled;
+    let has_guards = snapshot.group.spec.write_lease.enabled && !is_from_chart(server, &snapshot.members).await;
     if let Some(login) = login.filter(|_| has_guards) {
         let code = preparation::update_guards(server, &options.group, &options.access, login).await?;
         if code != exit::SUCCESS {
@@ -223,7 +283,7 @@ async fn complete_rollout(
     }
     print_progress(start, &snapshot.step.to_string());
     snapshot.skipped_sites().iter().for_each(|line| println!("{line}"));
-    if has_guards && login.is_none() && !is_from_chart(server, &snapshot.members).await {
+    if has_guards && login.is_none() {
         println!("the guards were not checked; after a Bloodraven upgrade, run this command with --user or --secret");
     }
     Ok(exit::SUCCESS)
@@ -231,7 +291,7 @@ async fn complete_rollout(
 
 /// Whether all MySQL pods belong to the `mysql-group` chart, which installs the guard whenever a server starts.
 async fn is_from_chart(server: &ApiServer, members: &[Member]) -> bool {
-    // The answer only suppresses a hint, so a failed request must not fail a completed rollout.
+    // The answer only saves a step, so a failed request must not fail a completed rollout.
     let sets = pods::list_stateful_sets(server, server.namespace())
         .await
         .unwrap_or_default();
@@ -257,13 +317,30 @@ async fn emit_event(server: &ApiServer, group: &Group, reason: EventReason, mess
 }
 
 /// Deletes the pod under the claim. Returns the reason if it was not deleted.
-async fn restart(server: &ApiServer, options: &Rollout, member: &Member) -> anyhow::Result<Option<String>> {
+async fn restart(
+    server: &ApiServer,
+    options: &Rollout,
+    member: &Member,
+    must_restart: &BTreeSet<String>,
+) -> anyhow::Result<Option<String>> {
     let (name, claimant) = (&options.group, claimant(Kind::Update, None));
     if let Err(refusal) = claim::acquire(server, name, Kind::Update, &claimant).await? {
+        // The emergency failover of a group of one site may hold the claim until that very pod works again.
+        let group = server.group(name).await?;
+        let is_emergency = matches!(
+            holder(&group),
+            Claim::Other {
+                kind: ClaimKind::Emergency,
+                ..
+            }
+        );
+        if is_emergency && group.spec.has_one_site() && !member.is_ready {
+            return members::delete(server, member).await.map(|()| None);
+        }
         return Ok(Some(refusal.to_string()));
     }
     let deletion = async {
-        let Snapshot { group, step, .. } = Snapshot::read(server, options).await?;
+        let Snapshot { group, step, .. } = Snapshot::read(server, options, must_restart).await?;
         let mark = member.next_key.map(|key| rotation_mark(&member.site, key));
         if step != Step::Restart(member.clone())
             || mark.is_some()
@@ -285,13 +362,19 @@ fn report_stop(code: u8, problem: &str) -> u8 {
 }
 
 impl Snapshot {
-    async fn read(server: &ApiServer, options: &Rollout) -> anyhow::Result<Self> {
+    /// `must_restart` has the pods whose servers did not take their new settings while running.
+    async fn read(server: &ApiServer, options: &Rollout, must_restart: &BTreeSet<String>) -> anyhow::Result<Self> {
         let mut group = server.group(&options.group).await?;
         group.holds = server.active_holds(&group).await?;
         let has_rotation_mark = group.annotations.remove(ROTATING_KEYRING).is_some();
         let mut members = members::list(server, &group).await?;
         let secrets = keys::read_secrets(server, &members).await?;
-        let step = keys::compare(&group, &mut members, &secrets)
+        let key_step = keys::compare(&group, &mut members, &secrets);
+        let may_stay = |member: &&mut Member| member.next_key.is_none() && !must_restart.contains(&member.pod);
+        for member in members.iter_mut().filter(may_stay) {
+            member.live_change = settings::find(server, member).await;
+        }
+        let step = key_step
             .or_else(|| cache_upgrade::plan::first_step(&group, &members).filter(|_| options.cache_snapshot))
             .unwrap_or_else(|| next_step(&group, &members, clock::now()));
         Ok(Self {

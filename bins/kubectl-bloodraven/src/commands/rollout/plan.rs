@@ -10,12 +10,12 @@ use bloodraven_group::ownership::hold;
 use bloodraven_group::view::work;
 use bloodraven_group::{durability, fitness, primary};
 use bloodraven_health::status::availability::{is_caught_up, ranked_candidates, unavailability};
-use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::annotation::{PLANNED_FAILOVER, ROLLING_OUT};
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::released_text::SETTINGS_REJECTION;
 use bloodraven_types::requirements::Version;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp, kubectl};
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp, expiring, kubectl};
 
 use super::members::{Member, Workload};
 use crate::operations::promotion::request::no_candidate_message;
@@ -30,6 +30,8 @@ pub(super) enum Step {
     Wait(String),
     /// Delete this pod, so that its StatefulSet replaces it.
     Restart(Member),
+    /// Give this pod's running server its new settings.
+    Reconfigure(Member),
     /// Move the primary, and with it the cache master.
     FailOver { source: SiteName, target: SiteName },
     /// Ask for the cache master alone to leave this site.
@@ -54,6 +56,7 @@ impl fmt::Display for Step {
                 },
             ) => write!(f, "restarting {member} to rotate to {key}"),
             Self::Restart(member) => write!(f, "restarting {member}"),
+            Self::Reconfigure(member) => write!(f, "applying the settings to {member} without a restart"),
             Self::FailOver { source, target } => write!(f, "failing over from {source} to {target}"),
             Self::MoveCache(site) => write!(f, "moving the cache master away from {site}"),
             Self::UpgradeCaches(master) => write!(f, "upgrading the caches from a snapshot of {master}"),
@@ -65,6 +68,11 @@ impl fmt::Display for Step {
 
 /// Returns the next step. `group` must include its deployment holds.
 pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> Step {
+    // The change may be the fix for the only site, which then has no primary to wait for.
+    let is_stuck = |member: &&Member| member.is_outdated && !member.is_ready && group.spec.has_one_site();
+    if let Some(member) = members.iter().find(is_stuck) {
+        return check_series(group, member).unwrap_or_else(|| Step::Restart(member.clone()));
+    }
     let primary = match settled_primary(group) {
         Ok(primary) => primary,
         Err(step) => return *step,
@@ -145,6 +153,7 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
     }
     match outdated().next() {
         None => Step::Done,
+        Some(member) if member.live_change.is_some() || group.spec.has_one_site() => restart(group, member),
         Some(member) if member.workload == Workload::Mysql && member.site == *primary => fail_over(group, primary, now),
         Some(member) if member.site == *primary => move_cache(group, primary, now),
         Some(member) => Step::Wait(format!("the cache master in {member} has not followed the primary yet")),
@@ -242,6 +251,9 @@ fn is_down(group: &Group, member: &Member) -> bool {
 }
 
 fn restart(group: &Group, member: &Member) -> Step {
+    if member.live_change.is_some() {
+        return Step::Reconfigure(member.clone());
+    }
     let refusal = (member.workload == Workload::Mysql).then(|| check_acknowledgers(group, &member.site));
     refusal.flatten().unwrap_or_else(|| Step::Restart(member.clone()))
 }
@@ -277,7 +289,10 @@ fn fail_over(group: &Group, primary: &SiteName, now: Timestamp) -> Step {
     if let Some(refusal) = check_acknowledgers(group, target) {
         return refusal;
     }
-    match planned::validate(group, target, now) {
+    let mut marked = group.clone();
+    let mark = rollout_mark(group, primary, now);
+    marked.annotations.insert(ROLLING_OUT.to_owned(), mark);
+    match planned::validate(&marked, target, now.max(controller_time(group, now))) {
         Ok(()) => Step::FailOver {
             source: primary.clone(),
             target: target.clone(),
@@ -286,6 +301,14 @@ fn fail_over(group: &Group, primary: &SiteName, now: Timestamp) -> Step {
         Err(Refusal::Hold { detail, .. } | Refusal::Wait { detail, .. }) => Step::Wait(detail),
         Err(Refusal::Reject { detail, .. }) => Step::Refuse(detail),
     }
+}
+
+/// The value of [`ROLLING_OUT`]. It lasts for the two minutes that a run may wait in admission, on either machine's clock.
+pub(super) fn rollout_mark(group: &Group, primary: &SiteName, now: Timestamp) -> String {
+    expiring::request(
+        primary,
+        now.max(controller_time(group, now)).after(Duration::from_secs(150)),
+    )
 }
 
 fn move_cache(group: &Group, site: &SiteName, now: Timestamp) -> Step {

@@ -6,10 +6,10 @@ mod keys;
 use std::assert_matches;
 use std::time::Duration;
 
-use bloodraven_cache_topology::vacate_request;
 use bloodraven_types::annotation::{PAUSED_SITES, PLANNED_FAILOVER, VACATE_CACHE};
 use bloodraven_types::cache::{CachePhase, CacheSiteStatus, DragonflyStatus};
 use bloodraven_types::enums::Durability;
+use bloodraven_types::expiring;
 use bloodraven_types::group::{FailoverRecord, SiteStatus};
 use bloodraven_types::hold::StandingHold;
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
@@ -55,6 +55,9 @@ fn member(site: &str, pod: &str, is_outdated: bool) -> Member {
         uid: Some(pod.to_owned()),
         is_ready: true,
         is_outdated,
+        revision: Some(if is_outdated { "old" } else { "new" }.to_owned()),
+        next_revision: Some("new".to_owned()),
+        live_change: None,
         has_rejected_settings: false,
         start_problem: None,
         next_series: None,
@@ -68,6 +71,7 @@ fn absent(site: &str, pod: &str) -> Member {
     Member {
         uid: None,
         is_ready: false,
+        revision: None,
         ..member(site, pod, false)
     }
 }
@@ -87,7 +91,11 @@ fn only_a_settled_pod_can_be_outdated() {
     terminating[0].metadata.deletion_timestamp = serde_json::from_value(json!(now())).unwrap();
     assert_eq!(find(&group, &sets, &terminating), [absent("pdx", "db-0")]);
     sets[0].metadata.generation = Some(3);
-    assert_eq!(find(&group, &sets, &new), [absent("pdx", "db-0")]);
+    let pending = Member {
+        next_revision: None,
+        ..absent("pdx", "db-0")
+    };
+    assert_eq!(find(&group, &sets, &new), [pending]);
 }
 
 /// Sites that select the pods of one StatefulSet by name are found, including the one whose pod is missing.
@@ -315,7 +323,7 @@ fn a_change_to_the_caches_leaves_the_primary() {
         cluster
             .group
             .annotations
-            .insert(VACATE_CACHE.to_owned(), vacate_request(&iad, now().after(left)));
+            .insert(VACATE_CACHE.to_owned(), expiring::request(&iad, now().after(left)));
     }
     cluster.assert_waits();
     cluster.caches().active_site = Some(SiteName::new("pdx"));
@@ -348,7 +356,7 @@ fn two_sites_roll_without_a_floor() {
     cluster.assert_restarts("mysql-iad");
 }
 
-/// Any move waits for deployment holds, and a failover also waits for the cooldown and is refused without a candidate.
+/// Any move waits for deployment holds. A failover waits for the cooldown only after an emergency, and is refused without a candidate.
 #[test]
 fn the_failover_waits_for_holds_and_the_cooldown() {
     let mut cluster = Cluster::outdated(|pod| pod == "mysql-iad");
@@ -365,6 +373,14 @@ fn the_failover_waits_for_holds_and_the_cooldown() {
     assert_eq!(cluster.step(), failover());
 
     cluster.record_failover("iad");
+    assert_eq!(cluster.step(), failover());
+    let emergency = json!({
+        "runID": "0190b3f0-0000-7000-8000-000000000001", "revision": 9, "epoch": 1, "phase": "Ended", "cause": "PrimaryUnreachable",
+        "startTime": now(), "message": "", "result": { "outcome": "Promoted", "completionTime": now() },
+    });
+    cluster.group.status.emergency = Some(serde_json::from_value(emergency).unwrap());
+    assert_eq!(cluster.step(), failover(), "that run promoted no site");
+    cluster.group.status.emergency.as_mut().unwrap().target_site = Some(SiteName::new("iad"));
     cluster.assert_waits();
     let expiry = now().after(cluster.group.spec.failover_cooldown.get());
     assert_eq!(next_step(&cluster.group, &cluster.members, expiry), failover());
@@ -372,6 +388,31 @@ fn the_failover_waits_for_holds_and_the_cooldown() {
     let annotations = &mut cluster.group.annotations;
     annotations.insert(PAUSED_SITES.to_owned(), "pdx".to_owned());
     assert_matches!(cluster.step(), Step::Refuse(_));
+}
+
+/// Dynamic settings reach the primary last, without a failover, and the only site of a group restarts although it is the primary.
+#[test]
+fn a_primary_stays_if_it_need_not_or_cannot_move() {
+    let mut cluster = Cluster::outdated(|pod| ["mysql-iad", "mysql-pdx"].contains(&pod));
+    for member in &mut cluster.members {
+        member.live_change = member.is_outdated.then(|| super::settings::LiveChange {
+            assignments: [("long_query_time".to_owned(), "2".to_owned())].into(),
+            option_file: String::new(),
+        });
+    }
+    for pod in ["mysql-pdx", "mysql-iad"] {
+        assert_matches!(cluster.step(), Step::Reconfigure(member) if member.pod == pod);
+        let member = cluster.members.iter_mut().find(|member| member.pod == pod).unwrap();
+        member.is_outdated = false;
+    }
+    assert_eq!(cluster.step(), Step::Done);
+
+    for pod in ["mysql-iad", "cache-iad"] {
+        let mut cluster = Cluster::outdated(|other| other == pod);
+        cluster.group.spec.sites.truncate(1);
+        cluster.members.retain(|member| member.site.as_str() == "iad");
+        cluster.assert_restarts(pod);
+    }
 }
 
 /// A pod has rejected its settings only if a container ended with the message that the chart's script writes.

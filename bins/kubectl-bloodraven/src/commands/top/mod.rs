@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use bloodraven_group::primary;
-use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
 use clap::Args;
 use futures::future::join_all;
@@ -49,7 +48,8 @@ pub(crate) async fn run(server: &ApiServer, options: &Top) -> anyhow::Result<u8>
     if let Err(error) = check_addresses(&group, access) {
         return Ok(report_error(exit::USAGE, &format!("{error:#}")));
     }
-    let Some(login) = choose_login(server, &group, access).await? else {
+    let given = passwords::administrator_credentials(server, &group, access).await?;
+    let Some(login) = passwords::given_or_controllers(server, &group, access, given.as_ref()).await? else {
         let problem = "the group has no Secret with an account of its own; pass --user or --secret for one with PROCESS, and \
                        SELECT on performance_schema";
         return Ok(report_error(exit::USAGE, problem));
@@ -75,13 +75,6 @@ pub(crate) async fn run(server: &ApiServer, options: &Top) -> anyhow::Result<u8>
     }
     print!("{}", sections.join("\n"));
     Ok(code)
-}
-
-async fn choose_login(server: &ApiServer, group: &Group, access: &Access) -> anyhow::Result<Option<Credentials>> {
-    match passwords::administrator_credentials(server, group, access).await? {
-        Some(administrator) => Ok(Some(administrator.credentials_for(group, access)?.clone())),
-        None => passwords::controllers_credentials(server, group).await,
-    }
 }
 
 async fn report_site(site: &SiteSpec, route: &Route, login: &Credentials, options: &Top) -> anyhow::Result<String> {

@@ -7,6 +7,9 @@ use bloodraven_types::{Group, SiteName};
 
 /// The group's setting, and the wait count that is in force.
 pub(crate) fn describe_durability(group: &Group) -> String {
+    if group.spec.has_one_site() {
+        return "one site: writes have no second copy".to_owned();
+    }
     let Some(goal) = group.spec.wait_count() else {
         return match group.spec.replication.max_data_loss_seconds {
             Some(limit) => format!("Async: a failover may lose up to {limit} s of writes"),

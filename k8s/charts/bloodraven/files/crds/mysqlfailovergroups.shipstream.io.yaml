@@ -472,7 +472,7 @@ spec:
                     duration(self.peerCheckInterval).getSeconds()
               sites:
                 description: |-
-                  The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. A site cannot be renamed,
+                  The sites of the group: 1 to 16. The only site, or else at least two, have the role PrimaryCandidate. A site cannot be renamed,
                   and can be removed only after it was retired.
                 items:
                   description: "A site: one MySQL server with its sidecar and an optional cache."
@@ -568,14 +568,14 @@ spec:
                   - role
                   type: object
                 maxItems: 16
-                minItems: 2
+                minItems: 1
                 type: array
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
                 x-kubernetes-validations:
-                - message: at least two sites must have the role PrimaryCandidate
-                  rule: self.filter(site, site.role == 'PrimaryCandidate').size() >= 2
+                - message: the only site, or else at least two sites, must have the role PrimaryCandidate
+                  rule: "self.filter(site, site.role == 'PrimaryCandidate').size() >= (self.size() == 1 ? 1 : 2)"
               source:
                 description: |-
                   Makes the group a standby: no site accepts writes, and one replicates from this server. Adding it to a running group

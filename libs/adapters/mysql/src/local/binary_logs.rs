@@ -48,6 +48,22 @@ pub struct VolumeSpace {
     pub free: u64,
 }
 
+impl VolumeSpace {
+    /// Measures the file system of `path`. Blocks while its disk hangs.
+    ///
+    /// # Errors
+    /// If the path is not accessible.
+    pub fn of(path: &Path) -> std::io::Result<Self> {
+        let volume = nix::sys::statvfs::statvfs(path)?;
+        let bytes = |blocks| u64::try_from(u128::from(blocks) * u128::from(volume.fragment_size()));
+        let usable = volume.blocks().saturating_sub(volume.blocks_free()) + volume.blocks_available();
+        Ok(Self {
+            capacity: bytes(usable).unwrap_or(u64::MAX),
+            free: bytes(volume.blocks_available()).unwrap_or(u64::MAX),
+        })
+    }
+}
+
 /// What prevents a purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PurgeBlocker {
@@ -93,13 +109,7 @@ impl LocalServer {
                 Ok(rest) => Path::new(&format!("/proc/{pid}/root")).join(rest),
                 Err(_) => Path::new(&format!("/proc/{pid}/cwd")).join(directory),
             };
-            let volume = nix::sys::statvfs::statvfs(&path)?;
-            let bytes = |blocks| u64::try_from(u128::from(blocks) * u128::from(volume.fragment_size()));
-            let usable = volume.blocks().saturating_sub(volume.blocks_free()) + volume.blocks_available();
-            Ok(VolumeSpace {
-                capacity: bytes(usable).unwrap_or(u64::MAX),
-                free: bytes(volume.blocks_available()).unwrap_or(u64::MAX),
-            })
+            VolumeSpace::of(&path)
         })
         .await?
     }

@@ -63,6 +63,10 @@ pub struct Evidence<'a> {
 
 /// The site that would take over and the data that would be lost, or the obstacle.
 pub fn forecast(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> ConditionState {
+    if group.spec.has_one_site() {
+        let message = "the group has one site; if its server stops, writes resume when it is back";
+        return not_ready(reason::ONE_SITE, message);
+    }
     let mut state = play_failover(group, evidence, now);
     if !state.holds && state.reason != reason::NO_PRIMARY {
         state.message = format!("if {} died now, {}", evidence.primary, state.message);

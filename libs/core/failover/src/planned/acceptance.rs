@@ -3,9 +3,10 @@
 use bloodraven_group::deadlines::{self, MAX_HOST_CLOCK_SKEW};
 use bloodraven_group::primary::is_primary_terminating;
 use bloodraven_group::{history, standby};
-use bloodraven_types::annotation::PlannedFailoverRequest;
+use bloodraven_types::annotation::{PlannedFailoverRequest, ROLLING_OUT};
+use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Settings};
-use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, Phase, Reason, Revision, RunId, Timestamp, expiring};
 
 use super::refusal::Refusal;
 use super::termination::limit_cache_wait;
@@ -76,11 +77,27 @@ pub(super) fn check_cooldown(group: &Group, now: Timestamp) -> Result<(), Refusa
     };
     let until = last.time.after(group.spec.failover_cooldown.get());
     // Moving the head of a standby interrupts no writes.
-    if now < until && !is_primary_terminating(group) && !standby::is_standby(group) {
+    if now < until
+        && !is_primary_terminating(group)
+        && !standby::is_standby(group)
+        && !is_rolling_out(group, &last, now)
+    {
         Err(Refusal::Cooldown { until })
     } else {
         Ok(())
     }
+}
+
+/// Whether a rollout wants to leave the site of the `last` failover, and no emergency has shown the group to be unstable.
+fn is_rolling_out(group: &Group, last: &FailoverRecord, now: Timestamp) -> bool {
+    // A new group's servers are unreachable at first, which leaves a run without a target.
+    let has_moved = |run: &&EmergencyFailover| run.target_site.is_some() && run.target_site != run.source_site;
+    let emergency = group.status.emergency.as_deref().filter(has_moved);
+    let emergency = emergency.and_then(|run| run.result.as_ref());
+    expiring::is_requested(group, ROLLING_OUT, &last.target, now)
+        // A record from the future cannot be succeeded by this failover's (PF-PUB-03).
+        && last.time <= now
+        && emergency.is_none_or(|result| now >= result.completion_time.after(group.spec.failover_cooldown.get()))
 }
 
 pub(super) fn cooldown_detail(group: &Group, until: Timestamp, now: Timestamp) -> String {

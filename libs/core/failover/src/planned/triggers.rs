@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bloodraven_cache_topology::{is_vacated, vacate_request};
+use bloodraven_cache_topology::is_vacated;
 use bloodraven_group::ownership::claim::{self, Claim};
 use bloodraven_group::primary;
 use bloodraven_group::view::recorded::status_of;
@@ -14,7 +14,9 @@ use bloodraven_types::annotation::{
     VACATE_CACHE,
 };
 use bloodraven_types::scheduled_failover::ScheduledFailover;
-use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
+use bloodraven_types::{
+    ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason, expiring,
+};
 
 use super::termination::{HANDOVER_TIMEOUT, RETURN_TIMEOUT, TARGET_LOCK_TIMEOUT, stopped_with_only_copy};
 use super::{Refusal, validate};
@@ -72,7 +74,7 @@ pub fn for_cache_termination(group: &Group, terminating: &BTreeSet<SiteName>, no
     is_due.then(|| {
         Trigger::default().with(
             VACATE_CACHE,
-            Some(vacate_request(master, now.after(CACHE_VACATE_PERIOD))),
+            Some(expiring::request(master, now.after(CACHE_VACATE_PERIOD))),
         )
     })
 }

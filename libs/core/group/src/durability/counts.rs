@@ -54,7 +54,7 @@ pub fn recorded_count(group: &Group, server: ServerUuid) -> u32 {
     in_force.map_or(0, |in_force| in_force.wait_count)
 }
 
-/// Whether the primary of a semi-synchronous group may have the only copy of a write.
+/// Whether the primary of a semi-synchronous group may have the only copy of a write, although the group has other sites.
 pub fn is_alone(group: &Group) -> bool {
     let server = primary::published(group).and_then(|site| fitness::status_of(group, site)?.server_uuid);
     let is_protected = |server| {
@@ -63,6 +63,7 @@ pub fn is_alone(group: &Group) -> bool {
     };
     group.spec.wait_count().is_some()
         && !standby::is_standby(group)
+        && !group.spec.has_one_site()
         && server.is_some_and(|server| !is_protected(server))
 }
 

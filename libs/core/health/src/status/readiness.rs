@@ -50,6 +50,8 @@ pub mod reason {
     pub const NO_PRIMARY: &str = "NoPrimary";
     /// A failover has begun, and the group has not been evaluated since.
     pub const FAILOVER_IN_PROGRESS: &str = "FailoverInProgress";
+    /// The group has one site, so there is none to fail over to.
+    pub const ONE_SITE: &str = "OneSite";
     /// The group is a standby. The condition is true if another site could become its head.
     pub const STANDBY: &str = "Standby";
 }

@@ -46,6 +46,9 @@ pub fn updated_status(group: &Group, places: &BTreeMap<SiteName, Placement>, now
 }
 
 fn judge(group: &Group, places: &BTreeMap<SiteName, Placement>) -> Option<ConditionState> {
+    if group.spec.has_one_site() {
+        return None;
+    }
     let (mut nodes, mut zones) = (Domains::new(), Domains::new());
     for site in group.spec.sites.iter().filter(|site| site.role != SiteRole::ReadOnly) {
         let place = places.get(&site.name)?;

@@ -118,7 +118,7 @@ impl Holder {
             .settings
             .peers
             .iter()
-            .all(|peer| answers.get(peer) == Some(&PeerAnswer::Promised));
+            .all(|peer| *peer == self.settings.site || answers.get(peer) == Some(&PeerAnswer::Promised));
         if let ServerState::Writable {
             proof, deadline, limit, ..
         } = &mut self.standing
@@ -196,7 +196,8 @@ impl Holder {
     /// take over.
     pub(super) fn is_unresponsive_for_full_lease(&self, now: MonotonicTime) -> bool {
         let silent = self.silent_since.map(|since| now.since(since));
-        !self.settings.peers.is_empty() && silent.is_some_and(|silent| silent >= self.shortest_duration().get())
+        let has_successor = self.settings.peers.iter().any(|peer| *peer != self.settings.site);
+        has_successor && silent.is_some_and(|silent| silent >= self.shortest_duration().get())
     }
 
     /// Builds a renewal. A shorter duration is binding as soon as it is sent: the write may be accepted and its

@@ -25,7 +25,7 @@ pub struct HolderSettings {
     pub semi_sync: bool,
     /// Whether promises of the peers may replace a renewal.
     pub failsafe: bool,
-    /// Every other `PrimaryCandidate`.
+    /// Every other `PrimaryCandidate`. The only site of a group is its own peer.
     pub peers: BTreeSet<SiteName>,
     /// Whether mysqld may be killed.
     pub may_kill: bool,

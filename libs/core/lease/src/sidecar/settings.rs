@@ -33,7 +33,8 @@ impl SiteSettings {
             .filter(|other| other.role == SiteRole::PrimaryCandidate);
         let peers: Vec<SiteSpec> = candidates.filter(|other| other.name != *site).cloned().collect();
         let spec = &group.spec.sidecar;
-        let names: BTreeSet<SiteName> = peers.iter().map(|peer| peer.name.clone()).collect();
+        let mut names: BTreeSet<SiteName> = peers.iter().map(|peer| peer.name.clone()).collect();
+        names.extend(group.spec.has_one_site().then(|| site.clone()));
         Some(Self {
             enabled: group.spec.write_lease.enabled,
             settings: HolderSettings {

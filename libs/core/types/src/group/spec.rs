@@ -380,6 +380,11 @@ impl Default for SemiSyncSpec {
 }
 
 impl GroupSpec {
+    /// Whether the group has a single server, so that nobody expects a failover or a second copy of its writes.
+    pub const fn has_one_site(&self) -> bool {
+        self.sites.len() == 1
+    }
+
     /// The number of acknowledgements that a commit waits for if it can, or `None` under asynchronous replication.
     pub const fn wait_count(&self) -> Option<u32> {
         match self.durability {

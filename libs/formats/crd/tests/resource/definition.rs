@@ -100,7 +100,7 @@ fn the_settings_are_bounded_in_the_schema() {
     assert_eq!(on_sync_timeout["enum"], json!(["Proceed", "Fail"]));
     assert_eq!(on_sync_timeout["default"], "Proceed");
     let sites = at(&definition, &format!("{spec}/sites"));
-    assert_eq!((&sites["minItems"], &sites["maxItems"]), (&json!(2), &json!(16)));
+    assert_eq!((&sites["minItems"], &sites["maxItems"]), (&json!(1), &json!(16)));
     assert_eq!(sites["x-kubernetes-list-map-keys"], json!(["name"]));
 }
 

@@ -213,7 +213,7 @@ fn wait_count_cannot_exceed_the_other_sites() {
     );
 }
 
-/// Fewer than two or more than sixteen sites are refused.
+/// A group has one to sixteen sites.
 #[test]
 fn the_number_of_sites_is_bounded() {
     let sites = |count: usize| -> Value {
@@ -221,7 +221,7 @@ fn the_number_of_sites_is_bounded() {
             .map(|n| json!({ "name": format!("s{n}"), "role": "PrimaryCandidate", "host": format!("h{n}") }))
             .collect()
     };
-    for (count, wanted) in [(0, 2), (1, 2), (2, 0), (16, 0), (17, 1)] {
+    for (count, wanted) in [(0, 1), (1, 0), (2, 0), (16, 0), (17, 1)] {
         let problems = validate(&spec(json!({ "sites": sites(count) })));
         assert_eq!(problems.len(), wanted, "{count} sites: {problems:?}");
     }

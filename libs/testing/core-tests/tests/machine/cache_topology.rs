@@ -3,9 +3,10 @@
 use std::assert_matches;
 
 use bloodraven_cache_topology::CacheProbe::{Gone, Loading, Refused};
-use bloodraven_cache_topology::{CacheAction, CachePlan, CachePromotionCause, vacate_request};
+use bloodraven_cache_topology::{CacheAction, CachePlan, CachePromotionCause};
 use bloodraven_types::annotation::VACATE_CACHE;
 use bloodraven_types::cache::{CachePhase, CachePromotion, CacheSiteRole};
+use bloodraven_types::expiring;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{EventReason, Group, Phase, Reason, RunId, StepState};
@@ -195,7 +196,7 @@ fn the_cache_follows_the_primary() {
 #[test]
 fn a_vacated_site_hands_over_for_a_while() {
     let vacate = |mut caches: Caches| {
-        let request = vacate_request(&site(IAD), caches.now().after(std::time::Duration::from_secs(120)));
+        let request = expiring::request(&site(IAD), caches.now().after(std::time::Duration::from_secs(120)));
         caches.group.annotations.insert(VACATE_CACHE.to_owned(), request);
         caches
     };

@@ -136,7 +136,30 @@ async fn accounts_follow_their_declaration() -> TestResult {
     assert_eq!(login_error(stack.service(), 0).await, Some(ACCESS_DENIED));
     assert_eq!(login_error(stack.service(), 1).await, None);
     catch_up(&stack, PDX, IAD).await?;
+    a_watch_sets_each_password(&stack).await?;
     Ok(stack.down().await?)
+}
+
+/// The deadline is shorter than the minute after which the command would look again without a watch.
+async fn a_watch_sets_each_password(stack: &Stack) -> TestResult {
+    let mut command = stack.kubectl_command()?;
+    let flags = [("file", "accounts.yaml"), ("password-file", "password")];
+    command.args([
+        "bloodraven",
+        "accounts",
+        "orders",
+        "--user=deployer",
+        "--passwords-only",
+        "--watch",
+    ]);
+    command.args(flags.map(|(flag, name)| format!("--{flag}={}", stack.dir().join(name).display())));
+    let _watch = command.kill_on_drop(true).spawn()?;
+    for index in [2, 0] {
+        set_password(stack, index).await?;
+        let works = async || Ok(login_error(stack.service(), index).await.is_none().then_some(()));
+        eventually("the new password", Duration::from_secs(30), works).await?;
+    }
+    Ok(())
 }
 
 /// A client that reconnects ten times a second is never denied through two rotations, although each is repeated and the primary is

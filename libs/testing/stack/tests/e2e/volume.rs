@@ -47,7 +47,10 @@ impl Volume {
     /// Resizes the file system, so that this much space is free.
     pub(crate) fn leave_free(&self, mebibytes: u64) -> TestResult {
         let volume = nix::sys::statvfs::statvfs(self.0.path())?;
-        let size = (volume.blocks() - volume.blocks_available()) * volume.fragment_size() + (mebibytes << 20);
+        self.resize((volume.blocks() - volume.blocks_available()) * volume.fragment_size() + (mebibytes << 20))
+    }
+
+    pub(crate) fn resize(&self, size: u64) -> TestResult {
         let resized = Command::new("mount")
             .args(["-o", &format!("remount,size={size}")])
             .arg(self.0.path())

@@ -82,6 +82,14 @@ pub(super) const MEANINGS: &[(&str, &str)] = &[
         "The API server does not respond, or refuses the sidecar's ServiceAccount.",
     ),
     (
+        "requested a larger volume",
+        "The volume is filling up, or another site's has grown.",
+    ),
+    (
+        "cannot grow the volume",
+        "The claim's StorageClass may not allow expansion, or a quota is exhausted. The sidecar keeps trying.",
+    ),
+    (
         "cannot renew the write lease",
         "The primary is fenced when the lease expires, unless its peers extend it with promises.",
     ),

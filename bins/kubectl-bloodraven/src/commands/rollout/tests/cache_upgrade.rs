@@ -92,7 +92,7 @@ fn an_interrupted_upgrade_is_completed() {
 #[test]
 fn the_masters_move_follows_the_controllers_clock() {
     let (mut cluster, iad) = (Cluster::outdated(|pod| pod == "cache-iad"), SiteName::new("iad"));
-    let request = vacate_request(&iad, now().after(VACATE_PERIOD));
+    let request = expiring::request(&iad, now().after(VACATE_PERIOD));
     cluster.group.annotations.insert(VACATE_CACHE.to_owned(), request);
     cluster.server("pdx").last_seen = Some(now().after(Duration::from_secs(3600)));
     assert_eq!(cluster.step(), Step::MoveCache(iad));

@@ -200,6 +200,7 @@ fn describe_failover_obstacle(group: &Group) -> Option<Report> {
         reason::NO_PRIMARY,
         reason::FAILOVER_IN_PROGRESS,
         reason::WRITE_LEASE_DISABLED,
+        reason::ONE_SITE,
     ];
     let found = group
         .condition(FAILOVER_READY_CONDITION)

@@ -327,6 +327,8 @@ pub(super) fn describe_shortfall(group: &Group, recorded: u32, source: SemiSyncS
         Some(format!(
             "the number of acknowledging sites is {clients} and the floor of spec.semiSync is {floor}: {meanwhile}"
         ))
+    } else if group.spec.has_one_site() {
+        None
     } else if recorded == 0 {
         Some("the primary is alone: until a replica has caught up, its writes have no second copy, and no site replaces it automatically".to_owned())
     } else {

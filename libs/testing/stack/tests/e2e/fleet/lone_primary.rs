@@ -10,7 +10,7 @@ use crate::fleet::fixture::*;
 use crate::support::writable_sites;
 
 /// Waits until the command prints these words, whatever its exit code is.
-async fn wait_for_output(stack: &Stack, command: &str, words: &str) -> TestResult {
+pub(super) async fn wait_for_output(stack: &Stack, command: &str, words: &str) -> TestResult {
     eventually(words, SCENARIO_TIMEOUT, async || {
         let (_, output) = plugin(stack, &[command, "orders"]).await?;
         if output.contains(words) {
@@ -22,7 +22,7 @@ async fn wait_for_output(stack: &Stack, command: &str, words: &str) -> TestResul
     .await
 }
 
-async fn wait_for_gauge(stack: &Stack, name: &str, value: u8) -> TestResult {
+pub(super) async fn wait_for_gauge(stack: &Stack, name: &str, value: impl std::fmt::Display) -> TestResult {
     let line = format!("{name}{{namespace=\"default\",group=\"orders\"}} {value}");
     eventually(&line, SCENARIO_TIMEOUT, async || {
         let metrics = stack.fetch_admin(Component::TopologyManager, "/metrics").await?;

@@ -12,6 +12,7 @@ mod last_site;
 mod lone_primary;
 mod manual_work;
 mod new_site;
+mod one_site;
 mod readiness;
 mod spare_ackers;
 mod waits;

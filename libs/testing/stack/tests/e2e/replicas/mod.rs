@@ -3,4 +3,5 @@
 
 mod binary_logs;
 mod changes;
+mod growth;
 mod order;

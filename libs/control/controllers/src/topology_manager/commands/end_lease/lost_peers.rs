@@ -50,11 +50,13 @@ pub(super) fn describe_missing_consent(group: &Group, waiter: &Waiter) -> String
         return "no candidate's sidecar has consented to the revocation of the write lease".to_owned();
     };
     let peers: Vec<&str> = waiter.peers().map(SiteName::as_str).collect();
-    format!(
-        "the sidecar of \"{site}\" has consented, but \"{}\" may still accept writes on the promises of {}, which cannot be reached",
-        waiter.former_holder().site,
-        peers.join(" and ")
-    )
+    let former = &waiter.former_holder().site;
+    let reason = if peers == [former.as_str()] {
+        "without its lease, because its sidecar knows of no other site".to_owned()
+    } else {
+        format!("on the promises of {}, which cannot be reached", peers.join(" and "))
+    };
+    format!("the sidecar of \"{site}\" has consented, but \"{former}\" may still accept writes {reason}")
 }
 
 /// A candidate that has consented, if the lease names other sites as peers and none of those has.

@@ -95,7 +95,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         }
         if let Some(forecast) = self.forecast(group, &update.sites) {
             // A group that has opted out of emergency failovers must not alert forever.
-            let applies = group.spec.write_lease.enabled || forecast.holds;
+            let applies = group.spec.write_lease.enabled && !group.spec.has_one_site() || forecast.holds;
             (self.report)(&group.key, Report::FailoverReady(applies.then_some(forecast.holds)));
             self.forecasts.send_replace(Some(forecast));
         }
