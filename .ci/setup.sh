@@ -10,6 +10,8 @@ if [[ -z ${BLOODRAVEN_CHROME:-} ]] && ((EUID == 0)) && grep -qsx 'ID=debian' /et
 fi
 # A test routes clients with the example configuration.
 packages+=(haproxy)
+# Another evaluates the dashboard and the alerts on a running group.
+packages+=(prometheus)
 
 # All runs on this machine share one build directory, so that later runs are fast. Cargo would treat another clone's
 # artifacts as up to date unless our sources are newer, so touch the sources whenever the clone changes.

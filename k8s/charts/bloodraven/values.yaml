@@ -31,7 +31,11 @@ crds:
   # Also install the DNSEndpoint CRD. external-dns usually installs it itself.
   dnsEndpoint: false
 
-replicas: 2
+# false runs one pod of each controller and one NATS server, for a small cluster. No write is lost then either, but no failover
+# starts while one of those pods is down.
+highAvailability: true
+# The pods of each controller. Default: 2, or 1 without highAvailability.
+replicas: null
 resources:
   requests:
     cpu: 20m
@@ -149,11 +153,11 @@ bus:
   # Secret with the key `ca.crt`, for servers whose CA is not in the image's trust store. With it, TLS is required.
   caSecret: ""
 
-# A three-server NATS cluster installed with this release.
+# The NATS servers installed with this release: three, or one without highAvailability.
 nats:
   enabled: true
   # TLS for clients and between the servers: true, false or auto. auto keeps the setting of running servers, and is true
-  # for a new release. After a change, delete all three NATS pods at once. Writes continue
+  # for a new release. After a change, delete all NATS pods at once. Writes continue
   # meanwhile, but no failover starts.
   tls: auto
   # Secret with the per-controller keys listed under bus.existingSecret, plus `kubectl-bloodraven` and `routes-password`

@@ -4,12 +4,12 @@
 # Name of the group. Default: the release name. Cannot be changed later.
 group: ""
 
-# The sites, two or more. You can add a site at any position, and remove one after `kubectl bloodraven retire`, but never
+# The sites. One is enough for development, and a failover needs two. You can add a site at any position, and remove one after `kubectl bloodraven retire`, but never
 # rename one. Each site may have:
-#   role: PrimaryCandidate (can become primary; at least two), DisasterRecovery (keeps a copy of the data) or ReadOnly (serves
+#   role: PrimaryCandidate (can become primary; at least two of several), DisasterRecovery (keeps a copy of the data) or ReadOnly (serves
 #     reads). Default: the installed site's role, and PrimaryCandidate for a new site.
 #   nodeSelector, tolerations, affinity: where its server and cache run, in addition to the values of the same names below.
-#   settings: MySQL options that override mysql.settings. They are command-line arguments, so add no quotes of their own.
+#   settings: MySQL options that override mysql.settings. The chart quotes them, so add no quotes of their own.
 #   resources: replaces mysql.resources.
 #   lbIP: the DNS record's address while the site is primary.
 #   taintNodeSelector: the labels of the nodes that applications must leave while the site is not primary. Needs
@@ -78,9 +78,11 @@ mysql:
       memory: 1Gi
     limits:
       memory: 2Gi
-  # StatefulSet volume templates are immutable. To expand the volumes, follow k8s/docs/volumes.md.
   storage:
+    # A larger size expands the volumes, if their StorageClass allows that; see k8s/docs/volumes.md.
     size: 10Gi
+    # With a maximum, such as 100Gi, the volumes also grow before they fill.
+    maxSize: null
     # Default: the cluster's default StorageClass.
     className: ""
     # Deletes the data when the release is uninstalled.
@@ -186,8 +188,8 @@ cache:
       memory: 64Mi
     limits:
       memory: 512Mi
-  # To expand it, follow k8s/docs/volumes.md.
   storage:
+    # A larger size expands the volumes; see k8s/docs/volumes.md.
     size: 1Gi
     className: ""
   # Like the top-level values of the same names, for the caches' pods.
@@ -232,8 +234,9 @@ services:
   proxy: {}
 
 rollout:
-  # Run `kubectl bloodraven rollout` in a Helm hook after each upgrade or rollback; see k8s/docs/maintenance.md.
-  afterUpgrade: false
+  # Run `kubectl bloodraven rollout` in a Helm hook after each upgrade or rollback; see k8s/docs/maintenance.md. Default: true for a
+  # new group, and an installed one keeps its setting.
+  afterUpgrade: null
   # Such as --timeout=30m.
   extraArgs: []
 

@@ -202,6 +202,33 @@ groups:
         annotations:
           summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is unsafe to promote because of its settings or data'
           runbook_url: k8s/runbook.md#mysqlsiteunfit
+      - alert: MysqlConnectionsNearLimit
+        expr: |-
+          bloodraven_mysql_connections / bloodraven_mysql_max_connections > 0.8
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.pod }} uses {{ $value | humanizePercentage }} of max_connections'
+          runbook_url: k8s/runbook.md#mysqlconnectionsnearlimit
+      - alert: MysqlLockWaits
+        expr: |-
+          bloodraven_mysql_longest_lock_wait_seconds > 10
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Statements on {{ $labels.namespace }}/{{ $labels.pod }} have waited for a lock for {{ $value | humanizeDuration }}'
+          runbook_url: k8s/runbook.md#mysqllockwaits
+      - alert: MysqlLongTransaction
+        expr: |-
+          bloodraven_mysql_oldest_transaction_seconds > 900
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A transaction on {{ $labels.namespace }}/{{ $labels.pod }} has been open for {{ $value | humanizeDuration }}'
+          runbook_url: k8s/runbook.md#mysqllongtransaction
       - alert: MysqlSidecarNotReady
         expr: |-
           (bloodraven_site_sidecar_unready == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)

@@ -91,6 +91,23 @@ cannot know the path on other servers.
 {{- include "bloodraven.fullname" . }}-nats
 {{- end -}}
 
+{{/* Not empty without high availability. With --reuse-values, an older release lacks the value. */}}
+{{- define "bloodraven.isSmall" -}}
+{{- if eq (toString .Values.highAvailability) "false" }}true{{ end -}}
+{{- end -}}
+
+{{/*
+The single server has a StatefulSet of its own. In a shared one, the new members would wait for a vote from the first, which
+Kubernetes only updates once they are ready. A single server cannot open a cluster's stream either.
+*/}}
+{{- define "bloodraven.natsStatefulSet" -}}
+{{- include "bloodraven.natsName" . }}{{ if include "bloodraven.isSmall" . }}-single{{ end -}}
+{{- end -}}
+
+{{- define "bloodraven.natsCount" -}}
+{{- if include "bloodraven.isSmall" . }}1{{ else }}3{{ end -}}
+{{- end -}}
+
 {{/* The data of the controllers' ConfigMap, as JSON. Empty for a new release. */}}
 {{- define "bloodraven.installedConfig" -}}
 {{- with lookup "v1" "ConfigMap" .Release.Namespace (include "bloodraven.fullname" .) }}{{ toJson .data }}{{ end -}}
@@ -181,7 +198,7 @@ mysql-authority: {}
 
 {{/* Rejects changes to the NATS volumes, which Kubernetes would reject partway through the upgrade. */}}
 {{- define "bloodraven.checkStorage" -}}
-{{- $name := include "bloodraven.natsName" . -}}
+{{- $name := include "bloodraven.natsStatefulSet" . -}}
 {{- $storage := .Values.nats.storage -}}
 {{- $spec := dig "spec" (dict) (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
 {{- $isOther := and $spec (ne $storage.enabled (not (empty $spec.volumeClaimTemplates))) -}}

@@ -19,7 +19,7 @@ data:
     [bus]
     {{- if $.Values.nats.enabled }}
     {{- $nats := include "bloodraven.natsName" $ }}
-    urls = [{{ range $number := until 3 }}{{ if $number }}, {{ end }}{{ printf "nats://%s-%d.%s.%s.svc:4222" $nats $number $nats $.Release.Namespace | toJson }}{{ end }}]
+    urls = [{{ range $number := until (include "bloodraven.natsCount" $ | int) }}{{ if $number }}, {{ end }}{{ printf "nats://%s-%d.%s.%s.svc:4222" (include "bloodraven.natsStatefulSet" $) $number $nats $.Release.Namespace | toJson }}{{ end }}]
     {{- else }}
     urls = {{ $.Values.bus.urls | toJson }}
     {{- end }}

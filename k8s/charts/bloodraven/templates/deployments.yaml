@@ -14,7 +14,7 @@ metadata:
     {{- include "bloodraven.labels" $ | nindent 4 }}
     app.kubernetes.io/component: {{ $name | quote }}
 spec:
-  replicas: {{ $own.replicas | default $.Values.replicas | int64 }}
+  replicas: {{ $own.replicas | default $.Values.replicas | default (include "bloodraven.isSmall" $ | empty | ternary 2 1) | int64 }}
   {{- if eq $.Values.antiAffinity "required" }}
   # With as many nodes as replicas, a new pod can only be scheduled after an old one is gone.
   strategy:

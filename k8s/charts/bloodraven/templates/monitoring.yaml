@@ -75,4 +75,6 @@ metadata:
 data:
   bloodraven.json: |-
     {{- include "bloodraven.file" (dict "root" . "path" "files/dashboard.json") | nindent 4 }}
+  bloodraven-mysql.json: |-
+    {{- include "bloodraven.file" (dict "root" . "path" "files/mysql-dashboard.json") | nindent 4 }}
 {{- end }}

@@ -10,6 +10,7 @@
 {{- $_ := set $variables (printf "%s_PASSWORD" (ternary . (printf "bloodraven-%s" .) (hasSuffix "bloodraven" .) | replace "-" "_" | upper)) . }}
 {{- end }}
 {{- $tls := include "bloodraven.natsTls" . }}
+{{- $isSmall := include "bloodraven.isSmall" . }}
 {{- include "bloodraven.checkStorage" . }}
 ---
 apiVersion: v1
@@ -27,6 +28,7 @@ data:
     {{- if $tls }}
     tls { cert_file: "/etc/nats-tls/tls.crt", key_file: "/etc/nats-tls/tls.key" }
     {{- end }}
+    {{- if not $isSmall }}
     cluster {
       {{- if $tls }}
       tls { cert_file: "/etc/nats-tls/tls.crt", key_file: "/etc/nats-tls/tls.key", ca_file: "/etc/nats-tls/ca.crt" }
@@ -37,6 +39,7 @@ data:
       authorization { user: "route", password: $ROUTES_PASSWORD }
       routes: $ROUTES
     }
+    {{- end }}
     accounts {
       {{- include "bloodraven.file" (dict "root" . "path" "files/nats/permissions.conf") | replace "authorization {" "BLOODRAVEN {\n  jetstream: enabled" | nindent 6 }}
     }
@@ -61,12 +64,12 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name | quote }}
+  name: {{ include "bloodraven.natsStatefulSet" . | quote }}
   labels:
     {{- $labels | nindent 4 }}
     app.kubernetes.io/component: nats
 spec:
-  replicas: 3
+  replicas: {{ include "bloodraven.natsCount" . }}
   serviceName: {{ $name | quote }}
   podManagementPolicy: Parallel
   selector:
@@ -115,10 +118,12 @@ spec:
             - name: {{ $variable | quote }}
               value: "'$(SECRET_{{ $variable }})'"
             {{- end }}
+            {{- if not $isSmall }}
             - name: ROUTES
               value: >-
                 [{{ range $number := until 3 }}{{ if $number }}, {{ end }}"nats-route://route:$(SECRET_ROUTES_PASSWORD)@
                 {{- $name }}-{{ $number }}.{{ $name }}.{{ $.Release.Namespace }}.svc:6222"{{ end }}]
+            {{- end }}
           ports:
             - {name: client, containerPort: 4222}
             - {name: cluster, containerPort: 6222}

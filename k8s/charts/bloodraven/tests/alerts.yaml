@@ -479,3 +479,36 @@ tests:
             exp_annotations:
               summary: The former source of shop/orders has accepted writes after the cutover
               runbook_url: k8s/runbook.md#mysqlformersourcewritten
+
+  - name: A busy server alerts only when its connections, lock waits or transactions stay beyond their limits.
+    interval: 1m
+    input_series:
+      - {series: 'bloodraven_mysql_max_connections{namespace="shop", pod="iad-0"}', values: 100x8}
+      - {series: 'bloodraven_mysql_connections{namespace="shop", pod="iad-0"}', values: 90 50 90x6}
+      - {series: 'bloodraven_mysql_longest_lock_wait_seconds{namespace="shop", pod="iad-0"}', values: 40 0 40x6}
+      - {series: 'bloodraven_mysql_oldest_transaction_seconds{namespace="shop", pod="iad-0"}', values: 780+60x8}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: MysqlConnectionsNearLimit, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MysqlConnectionsNearLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, pod: iad-0}
+            exp_annotations:
+              summary: shop/iad-0 uses 90% of max_connections
+              runbook_url: k8s/runbook.md#mysqlconnectionsnearlimit
+      - {eval_time: 3m, alertname: MysqlLockWaits, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MysqlLockWaits
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, pod: iad-0}
+            exp_annotations:
+              summary: Statements on shop/iad-0 have waited for a lock for 40s
+              runbook_url: k8s/runbook.md#mysqllockwaits
+      - {eval_time: 3m, alertname: MysqlLongTransaction, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MysqlLongTransaction
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, pod: iad-0}
+            exp_annotations:
+              summary: A transaction on shop/iad-0 has been open for 18m 0s
+              runbook_url: k8s/runbook.md#mysqllongtransaction

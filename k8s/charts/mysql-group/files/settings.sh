@@ -35,30 +35,53 @@ when_started() {
     ) > /dev/null 2>&1 & )
 }
 
+# Prints what is saved for the content of an option file.
+describe() {
+    printf '%s\n' "options=$(quoted "$1") arguments=$(quoted "$arguments") # complete"
+}
+
+save() {
+    describe "$options" | dd of="$saved" conv=fsync status=none
+}
+
+# A rollout changes the option file after the running server has taken its settings, and a later fallback must not undo them.
+follow() {
+    while sleep 5 && kill -0 $$; do
+        if current=$(cat "$file") && [ "$current" != "$options" ]; then
+            options=$current
+            save
+        fi
+    done
+}
+
 accept() {
     : > "$report"
     rm -f "$tried"
-    printf '%s\n' "$wanted" | dd of="$saved" conv=fsync status=none
+    save
+    follow
 }
 
 mark_tried() {
     : > "$tried"
 }
 
-command= options= arguments= identity=
+command= file= options= arguments= identity=
 for word; do
     case $word in
-        --defaults-file=*) options=$(cat "${word#*=}") ;;
+        --defaults-file=*) file=${word#*=} options=$(cat "${word#*=}") ;;
         --init-file=* | --server-id=* | --report-host=* | --admin-address=* | --admin-port=*) identity="$identity $(quoted "$word")" ;;
         --*) arguments="$arguments $(quoted "$word")" ;;
         *) command="$command $(quoted "$word")" ;;
     esac
 done
-wanted="options=$(quoted "$options") arguments=$(quoted "$arguments") # complete"
+wanted=$(describe "$options")
 accepted=$(cat "$saved" 2> /dev/null)
 
 case $accepted in
-    "$wanted") exec "$@" ;;
+    "$wanted")
+        when_started follow
+        exec "$@"
+        ;;
     *" # complete")
         # Written in advance, because nothing runs after mysqld has exited.
         echo "$rejection" > "$report"

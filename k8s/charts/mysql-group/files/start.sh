@@ -210,6 +210,13 @@ if [ -e "$data/.unfinished" ]; then
     rm -rf "${data:?}"/*
 fi
 : > "$data/.unfinished"
+# An initialization loads no plugins, and would refuse their options.
+while IFS= read -r line; do
+    case $line in
+        clone[_-]* | rpl[_-]semi[_-]sync[_-]*) ;;
+        *) say "$line" ;;
+    esac
+done < /etc/mysql-settings/my.cnf > /run/start/initial.cnf
 # mysqld resolves a named default_time_zone before it runs the init file, so a new server needs the zones now.
-mysqld --defaults-file=/etc/mysql-start/my.cnf --initialize-insecure --skip-log-bin --default-time-zone=SYSTEM --init-file="$zones"
+mysqld --defaults-file=/run/start/initial.cnf --initialize-insecure --skip-log-bin --default-time-zone=SYSTEM --init-file="$zones"
 rm "$data/.unfinished"

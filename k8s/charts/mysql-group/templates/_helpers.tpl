@@ -134,7 +134,7 @@ ids are above 16, because ids up to 16 may have been assigned by site order.
 {{- end -}}
 
 {{/*
-Rejects changes to a StatefulSet's volumes, which Kubernetes would reject partway through the upgrade. Takes a
+Rejects the changes to a StatefulSet's volumes that Kubernetes would reject partway through the upgrade. Takes a
 dict of `root`, the StatefulSet's `name`, `storage`, and its `key` in the values.
 */}}
 {{- define "mysql-group.checkStorage" -}}
@@ -142,8 +142,10 @@ dict of `root`, the StatefulSet's `name`, `storage`, and its `key` in the values
 {{- range dig "spec" "volumeClaimTemplates" (list) $found -}}
 {{- $size := dig "spec" "resources" "requests" "storage" "" . -}}
 {{- $class := dig "spec" "storageClassName" "" . -}}
-{{- if or (ne (include "mysql-group.bytes" $size) (include "mysql-group.bytes" $.storage.size)) (ne $class $.storage.className) -}}
-{{- fail (printf "%s: the volume of StatefulSet %s has size %s and class %q, which are immutable. To expand it, see k8s/docs/volumes.md" $.key $.name $size $class) -}}
+{{- if ne $class $.storage.className -}}
+{{- fail (printf "%s.className: nothing was changed, because the volume of StatefulSet %s has the class %q, which is immutable" $.key $.name $class) -}}
+{{- else if gt (include "mysql-group.bytes" $size | int64) (include "mysql-group.bytes" $.storage.size | int64) -}}
+{{- fail (printf "%s.size: nothing was changed, because Kubernetes cannot shrink the volume of StatefulSet %s. Set it to %s or more" $.key $.name $size) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -184,8 +186,8 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- $names = append $names .name -}}
 {{- if eq (get $roles .name) "PrimaryCandidate" }}{{ $candidates = append $candidates .name }}{{ end -}}
 {{- end -}}
-{{- if lt (len $candidates) 2 -}}
-{{- fail "sites: at least two must be PrimaryCandidate, or there is no site to fail over to" -}}
+{{- if lt (len $candidates) (min 2 (len $names)) -}}
+{{- fail "sites: the only site, or else at least two, must be PrimaryCandidate, or there is no site to fail over to" -}}
 {{- end -}}
 {{- if and .Values.firstPrimary (not (has .Values.firstPrimary $candidates)) -}}
 {{- fail (printf "firstPrimary: %q is not a PrimaryCandidate; the candidates are: %s" .Values.firstPrimary (join ", " $candidates)) -}}
@@ -220,6 +222,11 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- if or (hasPrefix "shipstream.io/" $key) (has $key (list "app.kubernetes.io/name" "app.kubernetes.io/instance")) -}}
 {{- fail (printf "%s: the label %s is reserved, because Services and controllers select pods by it; use another key" $place $key) -}}
 {{- end -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.mysql.storage.maxSize -}}
+{{- if lt (include "mysql-group.bytes" . | int64) (include "mysql-group.bytes" $.Values.mysql.storage.size | int64) -}}
+{{- fail (printf "mysql.storage.maxSize: %s is less than the size, %s; raise it" . $.Values.mysql.storage.size) -}}
 {{- end -}}
 {{- end -}}
 {{- if hasKey .Values.spec "credentials" -}}

@@ -37,13 +37,25 @@ would remove them in an upgrade without the values file.
 {{- toJson $kept -}}
 {{- end -}}
 
-{{/* Not empty if the group has NetworkPolicies. By default a new one has, and an installed one keeps its setting. */}}
-{{- define "mysql-group.hasPolicies" -}}
-{{- if kindIs "bool" (.Values.networkPolicies).enabled -}}
-{{- ternary "true" "" .Values.networkPolicies.enabled -}}
-{{- else if not (lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace (include "mysql-group.group" .)) }}true
-{{- else if lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "mysql-group.fullname" .) }}true
+{{/*
+Not empty if an optional part is enabled. By default a new group has it, and an installed one if it has the part's object. Takes a list
+of the root, the value, and that object's API version, kind and name.
+*/}}
+{{- define "mysql-group.hasPart" -}}
+{{- $root := first . -}}
+{{- if kindIs "bool" (index . 1) -}}
+{{- ternary "true" "" (index . 1) -}}
+{{- else if not (lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" $root.Release.Namespace (include "mysql-group.group" $root)) }}true
+{{- else if lookup (index . 2) (index . 3) $root.Release.Namespace (index . 4) }}true
 {{- end -}}
+{{- end -}}
+
+{{- define "mysql-group.hasPolicies" -}}
+{{- include "mysql-group.hasPart" (list . (.Values.networkPolicies).enabled "networking.k8s.io/v1" "NetworkPolicy" (include "mysql-group.fullname" .)) -}}
+{{- end -}}
+
+{{- define "mysql-group.hasRollouts" -}}
+{{- include "mysql-group.hasPart" (list . (.Values.rollout).afterUpgrade "v1" "ServiceAccount" (printf "rollout-%s" (include "mysql-group.group" .))) -}}
 {{- end -}}
 
 {{/* The name of a volume that exists if the group is installed on retained data. */}}
@@ -60,6 +72,11 @@ data-{{ include "mysql-group.fullname" . }}-{{ (first .Values.sites).name }}-0
 - when: [{{ $group }}]
   then: [[networking.k8s.io/v1, networkpolicies, {{ include "mysql-group.fullname" . }}]]
   problem: the installed group has no NetworkPolicies. Set networkPolicies.enabled to true to add them, or to false
+{{- end }}
+{{- if not (kindIs "bool" (.Values.rollout).afterUpgrade) }}
+- when: [{{ $group }}]
+  then: [[v1, serviceaccounts, rollout-{{ $name }}]]
+  problem: a sync has not restarted the installed group's servers so far. Set rollout.afterUpgrade to true to allow that, or to false
 {{- end }}
 {{- /* The default sites of release 0.4.0. Any other list had to name its roles. */}}
 {{- if eq (toJson .Values.sites) `[{"name":"iad"},{"name":"pdx"},{"name":"ord"}]` }}

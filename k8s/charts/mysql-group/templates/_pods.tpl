@@ -54,6 +54,7 @@ pending if its volume is in the same zone as a peer.
 - {name: data, mountPath: /var/lib/mysql, subPath: mysql}
 - {name: run, mountPath: /run/mysqld, subPath: mysqld}
 - {name: run, mountPath: /run/start, subPath: start}
+- {name: slow-log, mountPath: /run/slow-log}
 - {name: temporary, mountPath: /tmp}
 - {name: accounts, mountPath: /etc/mysql-accounts, readOnly: true}
 - {name: controllers, mountPath: /etc/mysql-controllers, readOnly: true}
@@ -65,8 +66,8 @@ pending if its volume is in the same zone as a peer.
 {{- end -}}
 
 {{/*
-A list of the mysqld arguments that follow the container's memory. Takes a dict of `resources`, `storage` and a list of
-`settings`. An argument is left out if it would not exceed MySQL's default, or if a setting decides.
+The lines of the option file that follow the container's memory. Takes a dict of `resources`, `storage` and a list of
+`settings`. A line is left out if it would not exceed MySQL's default, or if a setting decides.
 */}}
 {{- define "mysql-group.sizes" -}}
 {{- $memory := ((.resources).limits).memory | default ((.resources).requests).memory | default "0" -}}
@@ -90,14 +91,14 @@ A list of the mysqld arguments that follow the container's memory. Takes a dict 
 {{- end -}}
 {{- if $dedicated }}{{ $pool = 0 }}{{ $redo = 0 }}{{ end -}}
 {{- if gt (int $pool) 128 }}
-- --innodb-buffer-pool-size={{ $pool }}M
+innodb_buffer_pool_size = {{ $pool }}M
 {{- end }}
 {{- if gt (int $redo) 100 }}
 {{- /* Releases before 8.0.30 lack this variable, and ignore it because of the prefix. */}}
-- --loose-innodb-redo-log-capacity={{ $redo }}M
+loose_innodb_redo_log_capacity = {{ $redo }}M
 {{- end }}
 {{- if gt (int $connections) 151 }}
-- --max-connections={{ $connections }}
+max_connections = {{ $connections }}
 {{- end }}
 {{- end -}}
 

@@ -9,6 +9,7 @@ cache.existingSecret: [the caches' password and replace it with a generated one,
 certificates.certManager: [the renewal of the certificates, false]
 controllers.mysqlSecret: [the controllers' passwords and replace them with others, ""]
 mysql.settings: [the servers' settings at the next rollout, {}]
+mysql.storage.maxSize: [the automatic growth of the volumes, ""]
 proxy.enabled: [the proxy and its Service, false]
 serviceMonitor.enabled: [the metrics that alerts need, false]
 spec.dns:
@@ -30,6 +31,20 @@ verify.schedule: [the scheduled comparison of the sites' data, ""]
 {{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $account) $root.Release.Name }}{{ $inUse = append $inUse $path }}{{ end -}}
 {{- end -}}
 {{- include "shared.checkRemovals" (dict "root" $root "protected" (include "mysql-group.protectedValues" $root) "inUse" $inUse) -}}
+{{- if and (eq (dig "spec" "sites" (list) .found | len) 1) (eq (toJson $root.Values.sites) `[{"name":"iad"},{"name":"pdx"},{"name":"ord"}]`) -}}
+{{- fail "sites: nothing was changed, because the default sites would be added to a group of one for good. If you intend that, give one of them its role. Otherwise pass the release's values file with --values" -}}
+{{- end -}}
+{{- /* The default cannot be told from an omission, after which the hook would restart every server with less memory. */ -}}
+{{- range $site := $root.Values.sites -}}
+{{- if and (not $site.resources) (eq (toString (($root.Values.mysql.resources).limits).memory) "2Gi") (include "mysql-group.hasRollouts" $root) -}}
+{{- range dig "spec" "template" "spec" "containers" (list) (lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" (include "mysql-group.fullname" $root) $site.name)) -}}
+{{- $limit := dig "resources" "limits" "memory" "0" . -}}
+{{- if and (eq .name "mysql") (gt (include "mysql-group.bytes" $limit | int64) 2147483648) -}}
+{{- fail (printf "mysql.resources: nothing was changed, because these values would lower the memory of site %q from %s to the default. If you intend that, set the limit to 2048Mi. Otherwise pass the release's values file with --values" $site.name $limit) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- /* Only the primary counts: to abandon an upgrade that has reached only replicas, they are given empty volumes. */ -}}
 {{- $primary := dig "status" "activeSite" "" .found | default (dig "metadata" "annotations" "bloodraven.shipstream.io/last-failover-target" "" .found) -}}
 {{- $image := $root.Values.mysql.image -}}

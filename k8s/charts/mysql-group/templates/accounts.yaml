@@ -1,6 +1,7 @@
 {{- $accounts := .Values.accounts }}
 {{- /* An empty list of users locks those of the previous release, so it differs from none. */}}
 {{- if or $accounts.databases (kindIs "slice" $accounts.users) }}
+{{- $declaration := pick $accounts "databases" "users" "passwordGracePeriod" | toJson }}
 {{- $secrets := list }}
 {{- range $accounts.users }}
 {{- if has .name (list $.Values.controllers.mysqlUser $.Values.controllers.replicationUser) }}
@@ -16,14 +17,14 @@
 {{ include "mysql-group.rootJobRole" $job }}
   {{- /* A rule without names would cover every Secret. */}}
   {{- with $secrets }}
-  - {apiGroups: [""], resources: [secrets], resourceNames: {{ uniq . | toJson }}, verbs: [get]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ uniq . | toJson }}, verbs: [get, list, watch]}
   {{- end }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "mysql-group.jobMetadata" $job | nindent 2 }}
 data:
-  accounts.json: {{ pick $accounts "databases" "users" "passwordGracePeriod" | toJson | quote }}
+  accounts.json: {{ quote $declaration }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -36,20 +37,23 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{ include "mysql-group.rootJobSpec" $job }}
 {{- if $secrets }}
-{{- $_ := set $job "args" (append $job.args "--passwords-only") }}
+{{- $_ := set $job "args" (concat $job.args (list "--passwords-only" "--watch")) }}
+{{- $pod := include "mysql-group.jobPod" $job | fromYaml }}
+{{- $_ := set $pod.spec "restartPolicy" "Always" }}
+{{- $_ := set $pod.metadata "annotations" (dict "checksum/accounts" (sha256sum $declaration)) }}
+{{- /* Keeps the Deployment from selecting the hook's pod. */}}
+{{- $_ := set $pod.metadata.labels "app.kubernetes.io/component" "passwords" }}
 ---
-apiVersion: batch/v1
-kind: CronJob
+apiVersion: apps/v1
+kind: Deployment
 metadata: {{- include "mysql-group.jobMetadata" $job | nindent 2 }}
 spec:
-  schedule: "* * * * *"
-  concurrencyPolicy: Forbid
-  successfulJobsHistoryLimit: 1
-  jobTemplate:
-    spec:
-      # The next run follows within a minute, and a pod that cannot start must not hold it back.
-      backoffLimit: 0
-      activeDeadlineSeconds: 300
-      template: {{- include "mysql-group.jobPod" $job | nindent 8 }}
+  replicas: 1
+  # Two pods with different Secrets for one account would each rotate its password, and so evict the previous one.
+  strategy:
+    type: Recreate
+  selector:
+    matchLabels: {{- toYaml $pod.metadata.labels | nindent 6 }}
+  template: {{- toYaml $pod | nindent 4 }}
 {{- end }}
 {{- end }}

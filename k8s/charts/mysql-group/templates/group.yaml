@@ -57,6 +57,9 @@
 {{- with include "shared.valuesInUse" (dict "root" . "protected" (include "mysql-group.protectedValues" .)) -}}
 {{- $_ := set $record "bloodraven.shipstream.io/values-in-use" . -}}
 {{- end -}}
+{{- with .Values.mysql.storage.maxSize -}}
+{{- $_ := set $record "bloodraven.shipstream.io/max-volume-size" . -}}
+{{- end -}}
 {{- with include "mysql-group.wasInstalledEncrypted" . -}}
 {{- $_ := set $record "bloodraven.shipstream.io/installed-encrypted" . -}}
 {{- end -}}

@@ -171,5 +171,7 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ .Values.serviceMonitor.interval | quote }}
+      relabelings:
+        - {targetLabel: group, replacement: {{ include "mysql-group.group" . | quote }}}
 {{- end }}
 {{- end }}

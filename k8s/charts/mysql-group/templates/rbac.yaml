@@ -22,6 +22,15 @@ rules:
 {{- end }}
 {{- end }}
 {{- end }}
+{{- if .Values.mysql.storage.maxSize }}
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames:
+      {{- range .Values.sites }}
+      - "data-{{ $fullname }}-{{ .name }}-0"
+      {{- end }}
+    verbs: [get, patch]
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

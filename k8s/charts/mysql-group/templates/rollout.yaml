@@ -1,6 +1,9 @@
-{{- if (.Values.rollout).afterUpgrade }}
+{{- if include "mysql-group.hasRollouts" . }}
 {{- $group := include "mysql-group.group" . }}
-{{- $job := dict "root" . "verb" "rollout" "args" (list) }}
+{{- /* The controllers' account may change settings, and needs no forwarded port. */}}
+{{- $login := dict "user" .Values.controllers.mysqlUser "secret" (include "mysql-group.mysqlSecret" .) "key" "password" }}
+{{- $job := include "mysql-group.loginJob" (merge (dict "root" . "verb" "rollout" "args" (list "--if-outdated") "files" (list)) $login) | fromJson }}
+{{- $_ := set $job "root" . }}
 {{- include "mysql-group.jobAccess" $job }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -13,6 +16,7 @@ rules:
     verbs: [get, list, watch, patch]
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
+  - {apiGroups: [apps], resources: [controllerrevisions], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [events], verbs: [list, create]}
   {{- with (.Values.encryption).keySecret }}
@@ -25,17 +29,15 @@ rules:
       - "{{ include "mysql-group.fullname" $ }}-{{ .name }}-0"
       - "cache-{{ $group }}-{{ .name }}-0"
       {{- end }}
-    verbs: [delete]
+    verbs: [delete, patch]
 ---
 apiVersion: batch/v1
 kind: Job
-metadata:
-  {{- include "mysql-group.jobMetadata" $job | nindent 2 }}
-  annotations:
-    helm.sh/hook: post-upgrade,post-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- $hook := dict "helm.sh/hook" "post-upgrade,post-rollback" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+metadata: {{- include "mysql-group.hookMetadata" (set $job "hook" $hook) | nindent 2 }}
 spec:
-  # A rollout continues where it was interrupted.
-  backoffLimit: 2
+  {{- include "mysql-group.hookLifetime" . | nindent 2 }}
+  # A rollout continues where it was interrupted. After a failure, it might find no outdated pod and succeed.
+  {{- include "mysql-group.retries" . | nindent 2 }}
   template: {{- include "mysql-group.jobPod" $job | nindent 4 }}
 {{- end }}

@@ -44,9 +44,9 @@ spec:
       annotations:
         # Only of the files that this pod reads, so that adding a site restarts no other.
         checksum/config: {{ print (include "mysql-group.sharedFiles" $) (include "mysql-group.siteFiles" (dict "root" $ "site" $site)) | sha256sum | quote }}
-        # Part of the pod, so that a server keeps its settings until its pod is replaced.
+        # Part of the pod, so that a server keeps its settings until a rollout reaches it.
         bloodraven.shipstream.io/my.cnf: |
-          {{- include "mysql-group.optionFile" $ | nindent 10 }}
+          {{- include "mysql-group.optionFile" (dict "root" $ "site" $site) | nindent 10 }}
         {{- with $.Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -124,6 +124,7 @@ spec:
           volumeMounts:
             - {name: start-source, mountPath: /etc/mysql-start-source, readOnly: true}
             - {name: start, mountPath: /etc/mysql-start}
+            - {name: settings, mountPath: /etc/mysql-settings, readOnly: true}
             {{- include "mysql-group.serverMounts" $ | nindent 12 }}
         {{- if $keySecret }}
         {{- include "mysql-group.keyringContainer" $ | nindent 8 }}
@@ -154,14 +155,7 @@ spec:
           command: [/bin/sh, /etc/mysql-start/start.sh, /bin/sh, /etc/mysql-start/settings.sh, /bin/sh, /etc/mysql-start/rewind.sh,
             {{ if $keySecret }}/etc/mysql-start/bloodraven-sidecar, keyring, exec, /var/lib/mysql, /run/keyring, {{ end }}mysqld]
           args:
-            - --defaults-file=/etc/mysql-start/my.cnf
-            {{- range include "mysql-group.sizes" (dict "resources" $resources "storage" $.Values.mysql.storage "settings" (list $.Values.mysql.settings $site.settings)) | fromYamlArray }}
-            - {{ . }}
-            {{- end }}
-            {{- range $name, $value := $site.settings }}
-            {{- /* Kubernetes would expand $(NAME). */}}
-            - {{ printf "--%s=%s" $name (include "mysql-group.scalar" $value) | replace "$" "$$" | quote }}
-            {{- end }}
+            - --defaults-file=/etc/mysql-settings/my.cnf
             - --init-file=/run/start/first.sql
             - --server-id={{ $id }}
             - "--report-host={{ $fullname }}-{{ $site.name }}.{{ $.Release.Namespace }}.svc"
@@ -210,6 +204,7 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: start, mountPath: /etc/mysql-start, readOnly: true}
+            - {name: settings, mountPath: /etc/mysql-settings, readOnly: true}
             - {name: data, mountPath: /var/lib/mysql-start, subPath: start}
             - {name: source-ca, mountPath: /etc/bloodraven/source-ca, readOnly: true}
             {{- if $keySecret }}
@@ -223,6 +218,18 @@ spec:
             preStop:
               httpGet: {path: /prestop, port: 8080}
         {{- end }}
+        - name: slow-log
+          image: {{ include "mysql-group.image" (dict "image" $.Values.sidecar.image "tag" $.Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ $.Values.sidecar.image.pullPolicy | quote }}
+          command: [/usr/bin/bloodraven-sidecar, slow-log, /run/slow-log/slow.log]
+          resources: {{- toYaml $.Values.sidecar.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: slow-log, mountPath: /run/slow-log}
         {{- if ($.Values.exporter).enabled }}
         {{- include "mysql-group.exporter" $ | nindent 8 }}
         {{- end }}
@@ -241,14 +248,16 @@ spec:
         - name: start
           emptyDir: {}
         - name: start-source
-          projected:
-            sources:
-              # Optional, because a pod that has its copy must start even after a downgrade has deleted the ConfigMap.
-              - configMap: {name: "servers-{{ include "mysql-group.group" $ }}", optional: true}
-              - downwardAPI:
-                  items:
-                    - path: my.cnf
-                      fieldRef: {fieldPath: "metadata.annotations['bloodraven.shipstream.io/my.cnf']"}
+          # Optional, because a pod that has its copy must start even after a downgrade has deleted the ConfigMap.
+          configMap: {name: "servers-{{ include "mysql-group.group" $ }}", optional: true}
+        - name: settings
+          downwardAPI:
+            items:
+              - path: my.cnf
+                fieldRef: {fieldPath: "metadata.annotations['bloodraven.shipstream.io/my.cnf']"}
+        # In memory, because the entries have literals. If it is full, mysqld drops entries and does not wait.
+        - name: slow-log
+          emptyDir: {medium: Memory, sizeLimit: 16Mi}
         {{- with $keySecret }}
         - name: bloodraven-keys
           secret: {secretName: {{ . | quote }}, defaultMode: 0440}

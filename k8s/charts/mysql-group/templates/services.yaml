@@ -25,8 +25,13 @@ metadata:
 {{- include "mysql-group.serviceOptions" (.Values.services).replicas }}
   selector:
     {{- $selector | nindent 4 }}
+    {{- if eq (len .Values.sites) 1 }}
+    # An application keeps its configuration for a group of one site.
+    shipstream.io/role: primary
+    {{- else }}
     shipstream.io/role: replica
     shipstream.io/healthy: "yes"
+    {{- end }}
   ports:
     - {name: mysql, port: 3306, targetPort: mysql}
 {{- range .Values.sites }}
@@ -74,6 +79,9 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ .Values.serviceMonitor.interval | quote }}
+      relabelings:
+        - {targetLabel: group, replacement: {{ include "mysql-group.group" . | quote }}}
+        - {targetLabel: site, sourceLabels: [__meta_kubernetes_service_label_shipstream_io_site]}
     {{- if (.Values.exporter).enabled }}
     - port: exporter
       interval: {{ .Values.serviceMonitor.interval | quote }}

@@ -9,8 +9,9 @@
   settings.sh: |-
     {{- include "mysql-group.file" (dict "root" . "path" "files/settings.sh") | nindent 4 }}
 {{- end }}
-{{- /* mysqld's option file. */ -}}
+{{- /* mysqld's option file. Takes a dict of `root` and `site`. */ -}}
 {{- define "mysql-group.optionFile" -}}
+{{- $mysql := .root.Values.mysql -}}
 [mysqld]
 datadir = /var/lib/mysql
 socket = /run/mysqld/mysqld.sock
@@ -23,7 +24,7 @@ host_cache_size = 0
 ssl_ca = /etc/bloodraven/mysql-ca/ca.crt
 ssl_cert = /etc/mysql-certificate/tls.crt
 ssl_key = /etc/mysql-certificate/tls.key
-{{- if .Values.application.requireTls }}
+{{- if .root.Values.application.requireTls }}
 require_secure_transport = ON
 {{- end }}
 # Every server starts read-only. Only a controller makes it writable.
@@ -42,8 +43,15 @@ replica_net_timeout = 10
 sync_binlog = 1
 innodb_flush_log_at_trx_commit = 1
 plugin_load_add = semisync_source.so;semisync_replica.so;mysql_clone.so
-{{- range $name, $value := .Values.mysql.settings }}
+slow_query_log = ON
+slow_query_log_file = /run/slow-log/slow.log
+long_query_time = 1
+{{- range $name, $value := $mysql.settings }}
 {{ $name }} = {{ include "mysql-group.scalar" $value }}
+{{- end }}
+{{- include "mysql-group.sizes" (dict "resources" (.site.resources | default $mysql.resources) "storage" $mysql.storage "settings" (list $mysql.settings .site.settings)) }}
+{{- range $name, $value := .site.settings }}
+{{ $name }} = "{{ include "mysql-group.scalar" $value | replace "\\" "\\\\" | replace "\"" "\\\"" | replace "\n" "\\n" }}"
 {{- end }}
 {{- end }}
 {{- /* One site's files. Takes a dict of `root` and `site`. */ -}}

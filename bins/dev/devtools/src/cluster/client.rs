@@ -103,20 +103,42 @@ impl Client {
         capture_stdout(&mut command).map(drop)
     }
 
-    /// Renders a chart without access to the cluster, and applies the result.
+    /// Renders a chart without access to the cluster, and applies the result as Argo CD does: the hooks before it, the objects, and the hooks
+    /// after them, each time until their Jobs are complete.
     ///
     /// # Errors
-    /// When helm or the API server refuses it.
+    /// When helm or the API server refuses it, or a Job fails.
     pub(super) fn render_and_apply(&self, release: &str, chart: &str, values: &[String]) -> anyhow::Result<()> {
         let mut command = self.command(&self.helm);
         command
             .args(["template", release])
             .arg(self.charts.join(chart))
             .args(value_flags(values));
-        let mut file = tempfile::NamedTempFile::new()?;
-        file.write_all(capture_stdout(&mut command)?.as_bytes())?;
-        self.kubectl(&["apply", "--filename", &file.path().to_string_lossy()])
-            .map(drop)
+        let rendered = capture_stdout(&mut command)?;
+        let phase_of = |object: &&str| {
+            ["pre-", "post-"]
+                .into_iter()
+                .find(|phase| object.contains(&format!("helm.sh/hook: {phase}")))
+        };
+        // A sync does not run the hooks of an uninstall.
+        let synced = rendered
+            .split("\n---\n")
+            .filter(|object| !object.contains("helm.sh/hook: post-delete"));
+        for phase in [Some("pre-"), None, Some("post-")] {
+            let objects = Vec::from_iter(synced.clone().filter(|object| phase_of(object) == phase));
+            if objects.is_empty() {
+                continue;
+            }
+            let mut file = tempfile::NamedTempFile::new()?;
+            file.write_all(objects.join("\n---\n").as_bytes())?;
+            self.kubectl(&["apply", "--filename", &file.path().to_string_lossy()])?;
+            if phase.is_some() {
+                let completed = self.kubectl(&["wait", "--for=condition=Complete", "jobs", "--all", "--timeout=5m"]);
+                completed.with_context(|| self.diagnostics())?;
+                self.kubectl(&["delete", "jobs", "--all"])?;
+            }
+        }
+        Ok(())
     }
 
     /// Uninstalls a release and waits until its objects are gone.

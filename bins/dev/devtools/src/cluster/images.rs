@@ -41,6 +41,8 @@ pub(crate) struct Images {
     pub(super) valkey: Option<String>,
     /// The S3 server for backups. Only the local cluster has one.
     pub(super) s3: Option<String>,
+    /// Whether upgrades leave the restarts to the test, which then checks each of their steps.
+    pub(super) is_rolled_out_by_hand: bool,
 }
 
 impl Images {
@@ -63,6 +65,7 @@ impl Images {
         add_older_mysql(mysql)?;
         let [bloodraven, tools, nats, ..] = images.map(str::to_owned);
         Ok(Self {
+            is_rolled_out_by_hand: false,
             bloodraven: Some(bloodraven),
             tools: Some(tools),
             older_bloodraven: None,
@@ -85,12 +88,16 @@ impl Images {
 
     /// The values that select the images of the `mysql-group` chart, and let its pods fit on any node.
     pub(super) fn group_values(&self, mysql: Option<&String>) -> Vec<String> {
-        let memory = vec!["mysql.resources.requests.memory=256Mi".to_owned()];
+        let mut own = vec!["mysql.resources.requests.memory=256Mi".to_owned()];
+        own.extend(
+            self.is_rolled_out_by_hand
+                .then(|| "rollout.afterUpgrade=false".to_owned()),
+        );
         [
             helm_values("sidecar.image", self.bloodraven.as_ref()),
             helm_values("mysql.image", mysql),
             helm_values("cache.image", self.valkey.as_ref()),
-            memory,
+            own,
         ]
         .concat()
     }

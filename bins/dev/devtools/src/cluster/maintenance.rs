@@ -181,7 +181,7 @@ impl Group<'_> {
         Ok(true)
     }
 
-    /// Runs `doctor`, and a rollout that checks the guards, as `root` through the ports that they forward.
+    /// Runs `doctor` and a rollout as `root`, which `doctor` uses through the ports that it forwards.
     pub(super) fn inspect_as_root(self) -> anyhow::Result<String> {
         for verb in ["doctor", "rollout"] {
             let (has_succeeded, output) = self.run_as_root(verb)?;

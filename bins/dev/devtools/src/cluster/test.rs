@@ -71,6 +71,13 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
              if it is left over from an earlier test, run: kubectl delete namespace {namespace}"
         );
     }
+    // A group of an earlier release must keep its manual rollouts without any value.
+    let has_defaults =
+        options.upgrade_from.is_some() || options.rejoin || options.chores || options.secrets || options.outages;
+    let images = &Images {
+        is_rolled_out_by_hand: !has_defaults,
+        ..images.clone()
+    };
     let steps = Steps {
         client,
         images,

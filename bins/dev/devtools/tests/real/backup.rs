@@ -13,6 +13,17 @@ fn render(values: &[&str]) -> Vec<Value> {
     render_objects("mysql-group", &[&[BACKUP], values].concat())
 }
 
+/// The name of a hook's Job ends with a digest of all values.
+fn render_without_digests(values: &[&str]) -> Vec<Value> {
+    let mut objects = render_objects("mysql-group", values);
+    for job in objects.iter_mut().filter(|object| object["kind"] == "Job") {
+        let (name, _) = job["metadata"]["name"].as_str().unwrap().rsplit_once('-').unwrap();
+        let name = json!(name);
+        job["metadata"]["name"] = name;
+    }
+    objects
+}
+
 fn find<'a>(objects: &'a [Value], kind: &str, field: &str) -> &'a Value {
     let mut own = objects.iter().filter(|object| {
         object
@@ -36,10 +47,10 @@ fn job_template(objects: &[Value]) -> Value {
 fn backups_only_add_objects() {
     // Nothing is random with these.
     let fixed = "accounts.existingSecret=a,certificates.certManager=true,networkPolicies.enabled=false";
-    let before = render_objects("mysql-group", &[fixed, "backup=null"]);
-    assert!(before == render_objects("mysql-group", &[fixed]));
+    let before = render_without_digests(&[fixed, "backup=null"]);
+    assert!(before == render_without_digests(&[fixed]));
     assert!(!json!(before).to_string().contains("archiver"));
-    let after = render(&[fixed]);
+    let after = render_without_digests(&[BACKUP, fixed]);
     let is_group = |object: &Value| object["kind"] == "MysqlFailoverGroup";
     // The group only records that the backups exist.
     let is_kept = |object: &Value| {

@@ -92,6 +92,7 @@ async fn an_upgrade_keeps_the_durability_and_the_roles() {
                 "--install",
                 group,
                 flag,
+                "--no-hooks",
                 "--kubeconfig",
                 kubeconfig.to_str().unwrap(),
             ];
@@ -173,7 +174,7 @@ fn an_earlier_default_stays_until_it_is_reset(server: &ApiServer) {
 
     let [helm, _] = bloodraven_server_binaries::helm_binaries().unwrap();
     let rollback = Command::new(helm)
-        .args(["rollback", "orders", "--namespace=shop", "--kubeconfig"])
+        .args(["rollback", "orders", "--namespace=shop", "--no-hooks", "--kubeconfig"])
         .arg(server.lab.kubeconfig("admin").unwrap())
         .output()
         .unwrap();

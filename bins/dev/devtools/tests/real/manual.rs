@@ -53,21 +53,23 @@ fn every_upgrade_uses_the_values_file() {
 fn the_values_of_the_guides_render() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("values.yaml");
-    for page in [
-        "cache.md",
-        "durability.md",
-        "encryption.md",
-        "maintenance.md",
-        "proxy.md",
-        "rejoin.md",
-        "settings.md",
-        "sites.md",
-        "verify.md",
-        "volumes.md",
-        "zones.md",
+    for (page, index) in [
+        ("cache.md", 0),
+        ("durability.md", 0),
+        ("encryption.md", 0),
+        ("maintenance.md", 0),
+        ("proxy.md", 0),
+        ("rejoin.md", 0),
+        ("settings.md", 0),
+        ("sites.md", 0),
+        ("sites.md", 1),
+        ("verify.md", 0),
+        ("volumes.md", 0),
+        ("volumes.md", 1),
+        ("zones.md", 0),
     ] {
         let guide = std::fs::read_to_string(charts().join("../docs").join(page)).unwrap();
-        let (_, rest) = guide.split_once("```yaml\n").unwrap();
+        let rest = guide.split("```yaml\n").nth(index + 1).unwrap();
         std::fs::write(&file, rest.split_once("```").unwrap().0).unwrap();
         let output = helm(
             &["template", "orders", "--values", file.to_str().unwrap()],

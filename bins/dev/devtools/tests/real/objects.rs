@@ -201,7 +201,15 @@ impl ApiServer {
         values: &[&str],
     ) -> Result<String, String> {
         let kubeconfig = self.kubeconfig.to_str().unwrap();
-        let arguments = ["upgrade", "--install", release, "--kubeconfig", kubeconfig];
+        // No Job would ever complete on this server.
+        let arguments = [
+            "upgrade",
+            "--install",
+            release,
+            "--no-hooks",
+            "--kubeconfig",
+            kubeconfig,
+        ];
         let output = helm(&arguments, [chart, namespace], values);
         if output.status.success() {
             Ok(text(&output.stdout))
@@ -338,14 +346,15 @@ async fn an_upgrade_goes_by_what_is_there() {
         (
             "orders",
             group,
-            "mysql.storage.size=20Gi",
-            "mysql-orders-iad has size 10Gi",
+            "mysql.storage.size=5Gi",
+            "cannot shrink the volume of StatefulSet mysql-orders-iad. Set it to 10Gi",
         ),
         ("orders", group, "mysql.storage.className=fast", "mysql.storage"),
     ] {
         let refused = server.install(release, chart, &[value]).unwrap_err();
         assert!(refused.contains(word), "{value}: {refused}");
     }
+    only_a_larger_volume_gets_the_hook(&server);
 
     // An upgrade keeps the annotation with which the controllers record a failover.
     let noted = "bloodraven.shipstream.io/last-failover-target=pdx";
@@ -381,4 +390,24 @@ async fn an_upgrade_goes_by_what_is_there() {
         "{other}"
     );
     server.lab.down().unwrap();
+}
+
+/// Only renders the upgrades, because the API server refuses a new size until the hook has replaced the StatefulSets.
+fn only_a_larger_volume_gets_the_hook(server: &ApiServer) {
+    let kubeconfig = server.kubeconfig.to_str().unwrap();
+    let arguments = [
+        "template",
+        "orders",
+        "--is-upgrade",
+        "--dry-run=server",
+        "--kubeconfig",
+        kubeconfig,
+    ];
+    for (size, has_hook) in [("10240Mi", false), ("20Gi", true)] {
+        let values = format!("cache.enabled=true,mysql.storage.size={size}");
+        let output = helm(&arguments, ["mysql-group", "shop"], &[&values]);
+        assert!(output.status.success(), "{size}: {}", text(&output.stderr));
+        let argument = format!("- mysql-orders-iad={size}\n");
+        assert_eq!(text(&output.stdout).contains(&argument), has_hook, "{size}");
+    }
 }

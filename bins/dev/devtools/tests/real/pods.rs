@@ -26,11 +26,19 @@ pub(crate) fn render_with_presync(chart: &str, values: &[&str]) -> (Vec<Value>, 
 
 /// The pod templates of a chart's Deployments and StatefulSets.
 pub(crate) fn render_pods(chart: &str, values: &[&str]) -> Vec<Value> {
-    let objects = render_objects(chart, values);
+    let mut objects = render_objects(chart, values);
+    objects.retain(|object| object["kind"] != "Job");
     let pods = objects.iter().filter_map(|object| object.pointer("/spec/template"));
     let pods: Vec<Value> = pods.cloned().collect();
     assert!(!pods.is_empty());
     pods
+}
+
+/// The last value that a server's option file has for this spelling of an option.
+pub(crate) fn find_option<'a>(pod: &'a Value, name: &str) -> Option<&'a str> {
+    let file = &pod["metadata"]["annotations"]["bloodraven.shipstream.io/my.cnf"];
+    let mut lines = file.as_str().unwrap().lines().rev();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(" = "))
 }
 
 /// The pod templates of both charts, with the caches.
@@ -224,7 +232,8 @@ fn a_new_site_outdates_no_pod() {
     let mut after = render_pods("mysql-group", &[TWO_SITES, CACHE, third]);
     after.retain(|pod| !before.contains(pod));
     assert_eq!(after.len(), 2, "only the new server and its cache");
-    assert!(json!(after).to_string().contains("--init_connect=DO '$$(POD_IP)'"));
+    let server = after.iter().find(|pod| pod["spec"]["containers"][0]["name"] == "mysql");
+    assert_eq!(find_option(server.unwrap(), "init_connect"), Some("\"DO '$(POD_IP)'\""));
     let changed = render_pods("mysql-group", &[TWO_SITES, "mysql.settings.max_connections=500"]);
     assert!(changed.iter().all(|pod| !before.contains(pod)));
 }
@@ -250,9 +259,7 @@ fn the_buffer_pool_follows_the_memory() {
         ("mysql.resources.limits.memory=4294967296000m", Some("2048M")),
     ] {
         let pods = render_pods("mysql-group", &[TWO_SITES, value]);
-        let mut arguments = pods[0]["spec"]["containers"][0]["args"].as_array().unwrap().iter();
-        let size = arguments.find_map(|argument| argument.as_str()?.strip_prefix("--innodb-buffer-pool-size="));
-        assert_eq!(size, expected, "{value}");
+        assert_eq!(find_option(&pods[0], "innodb_buffer_pool_size"), expected, "{value}");
     }
 }
 
@@ -275,6 +282,49 @@ fn published_services_expose_only_mysql() {
     }
 }
 
+/// The Service for reads selects the primary in a group of one site, and the replicas in a larger one.
+#[test]
+fn the_only_site_serves_reads() {
+    for (sites, count, role, healthy) in [
+        ("sites[0].name=iad", 1, "primary", None),
+        (TWO_SITES, 2, "replica", Some("yes")),
+    ] {
+        let objects = render_objects("mysql-group", &[sites]);
+        let servers = objects.iter().filter(|object| object["kind"] == "StatefulSet");
+        assert_eq!(servers.count(), count);
+        let service = objects
+            .iter()
+            .find(|object| object["metadata"]["name"] == "mysql-orders-replicas");
+        let selector = &service.unwrap()["spec"]["selector"];
+        assert_eq!(selector["shipstream.io/role"], role);
+        assert_eq!(selector["shipstream.io/healthy"].as_str(), healthy);
+    }
+}
+
+/// Only `highAvailability=false` gives each controller one pod, and NATS one server that is not part of a cluster.
+#[test]
+fn high_availability_can_be_turned_off() {
+    for (values, pods, servers) in [
+        ("highAvailability=false", 1, 1),
+        ("highAvailability=null,replicas=null", 2, 3),
+    ] {
+        let objects = render_objects("bloodraven", &[values]);
+        let replicas = |kind: &str| {
+            let workloads = objects.iter().filter(|object| object["kind"] == kind);
+            Vec::from_iter(workloads.map(|object| object["spec"]["replicas"].as_u64().unwrap()))
+        };
+        assert_eq!(replicas("Deployment"), [pods; 8], "{values}");
+        assert_eq!(replicas("StatefulSet"), [servers], "{values}");
+        let nats = objects.iter().find(|object| object["kind"] == "StatefulSet").unwrap();
+        let name = nats["metadata"]["name"].as_str().unwrap();
+        assert_eq!(name.ends_with("-single"), servers == 1, "{values}");
+        let first = format!("nats://{name}-0.");
+        assert!(objects.iter().any(|object| object["data"].to_string().contains(&first)));
+        let config = objects.iter().find_map(|object| object["data"]["nats.conf"].as_str());
+        assert_eq!(config.unwrap().contains("\ncluster {"), servers > 1, "{values}");
+    }
+}
+
 /// Extra containers, volumes and mounts reach the servers' pods, and mysqld stays the default container.
 #[test]
 fn extras_reach_the_servers() {
@@ -282,7 +332,7 @@ fn extras_reach_the_servers() {
          mysql.extraVolumeMounts[0].name=keyring,mysql.extraEnv[0].name=TZ";
     let pod = &render_pods("mysql-group", &[values])[0]["spec"];
     let names = |list: &Value| Vec::from_iter(list.as_array().unwrap().iter().map(|item| item["name"].clone()));
-    assert_eq!(names(&pod["containers"]), ["mysql", "exporter", "logs"]);
+    assert_eq!(names(&pod["containers"]), ["mysql", "slow-log", "exporter", "logs"]);
     assert_eq!(
         names(&pod["initContainers"]),
         ["keys", "start", "sidecar", "shutdown-library"]

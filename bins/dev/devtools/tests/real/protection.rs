@@ -16,7 +16,7 @@ const OWN_SECRETS: [&str; 2] = [
 const EARLIER: [&str; 2] = [
     "nats.tls=false,mysql.requireGroupMark=false,networkPolicies.enabled=false",
     "isolation.accounts=false,isolation.certificates=false,networkPolicies.enabled=false,sites[0].name=iad,sites[1].name=pdx,\
-     sites[2].name=ord,sites[2].role=DisasterRecovery",
+     sites[2].name=ord,sites[2].role=DisasterRecovery,rollout.afterUpgrade=false",
 ];
 /// The signs of NATS over TLS, group marks, own passwords, an own CA, and policies.
 const PROTECTIONS: [&str; 5] = [
@@ -114,6 +114,7 @@ async fn an_installed_release_keeps_its_settings() {
             "isolation.accounts",
             "isolation.certificates",
             "networkPolicies.enabled",
+            "rollout.afterUpgrade",
             "the value sites",
         ],
     ];

@@ -58,6 +58,8 @@ async fn an_upgrade_takes_nothing_away_by_omission() {
     the_parts_of_an_earlier_release_are_found(&server);
     settings_and_dns_are_protected(&server);
     an_older_image_is_refused(&server);
+    only_a_new_group_gets_the_rollout_hook(&server);
+    a_rollout_lowers_no_memory_by_omission(&server);
     server.lab.down().unwrap();
 }
 
@@ -112,5 +114,32 @@ fn an_older_image_is_refused(server: &ApiServer) {
     );
     for tag in ["9.7.0", "9.10", "lts"] {
         upgrade(&format!("mysql.image.tag={tag}")).unwrap();
+    }
+}
+
+/// A new group gets the rollout hook, and an upgrade neither adds nor removes it unless its values say so.
+fn only_a_new_group_gets_the_rollout_hook(server: &ApiServer) {
+    for (group, values, has_hook) in [
+        ("automatic", UNRELATED, true),
+        ("automatic", UNRELATED, true),
+        ("manual", "rollout.afterUpgrade=false", false),
+        ("manual", UNRELATED, false),
+        ("manual", "rollout.afterUpgrade=true", true),
+    ] {
+        server.install(group, GROUP, &[values]).unwrap();
+        let role = format!("role/rollout-{group}");
+        let found = server.kubectl(&["--namespace=shop", "get", &role, "--ignore-not-found", "--output=name"]);
+        assert_eq!(!found.is_empty(), has_hook, "{group}: {values}");
+    }
+}
+
+/// An upgrade that omits a memory limit above the default is refused if its hook would restart the servers.
+fn a_rollout_lowers_no_memory_by_omission(server: &ApiServer) {
+    let upgrade = |values: &str| server.install("large", GROUP, &[values]);
+    for explicit in ["mysql.resources.limits.memory=2048Mi", "rollout.afterUpgrade=false"] {
+        upgrade("mysql.resources.limits.memory=8Gi").unwrap();
+        let error = upgrade(UNRELATED).unwrap_err();
+        assert!(error.contains("from 8Gi to the default"), "{error}");
+        upgrade(explicit).unwrap();
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::objects::ApiServer;
-use crate::pods::{TWO_SITES, render_objects, render_pods};
+use crate::pods::{TWO_SITES, find_option, render_objects, render_pods};
 use crate::{charts, text};
 
 const TYPO: &str = "mysql.settings.max_conections=500";
@@ -170,19 +170,17 @@ fn the_redo_log_and_the_connections_follow_the_container() {
         ("mysql.storage.size=1Gi", [None, Some("512")]),
         ("mysql.resources.limits.memory=512Mi", [Some("128M"), None]),
         ("mysql.resources=null", [None, None]),
-        ("mysql.settings.max_connections=100", [Some("512M"), None]),
+        ("mysql.settings.max_connections=100", [Some("512M"), Some("100")]),
         ("sites[0].settings.loose-max-connections=100", [Some("512M"), None]),
-        ("mysql.settings.loose_innodb_redo_log_capacity=1G", [None, Some("512")]),
+        (
+            "mysql.settings.loose_innodb_redo_log_capacity=1G",
+            [Some("1G"), Some("512")],
+        ),
         ("mysql.settings.innodb-log-file-size=1G", [None, Some("512")]),
         ("mysql.settings.innodb_dedicated_server=ON", [None, Some("512")]),
     ] {
         let pods = render_pods("mysql-group", &[TWO_SITES, value]);
-        let arguments = pods[0]["spec"]["containers"][0]["args"].as_array().unwrap();
-        let found = ["--loose-innodb-redo-log-capacity=", "--max-connections="].map(|flag| {
-            arguments
-                .iter()
-                .find_map(|argument| argument.as_str()?.strip_prefix(flag))
-        });
+        let found = ["loose_innodb_redo_log_capacity", "max_connections"].map(|name| find_option(&pods[0], name));
         assert_eq!(found, expected, "{value}");
     }
 }

@@ -1,6 +1,6 @@
 //! The Jobs that apply the user's SQL and accounts.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::pods::render_objects;
 
@@ -10,7 +10,7 @@ fn the_sql_runs_last_in_each_release() {
     assert!(
         render_objects("mysql-group", &[])
             .iter()
-            .all(|object| object["kind"] != "Job")
+            .all(|object| object["metadata"]["name"] != "sql-orders")
     );
     let objects = render_objects("mysql-group", &["sql.existingSecret=mine,rollout.afterUpgrade=true"]);
     let find = |kind: &str, name: &str| {
@@ -23,7 +23,10 @@ fn the_sql_runs_last_in_each_release() {
     let hook = &job["metadata"]["annotations"];
     assert_eq!(hook["helm.sh/hook"], "post-install,post-upgrade");
     assert_eq!(hook["helm.sh/hook-weight"], "2");
-    assert!(find("Job", "rollout-orders")["metadata"]["annotations"]["helm.sh/hook-weight"].is_null());
+    let is_rollout = |object: &&Value| {
+        object["kind"] == "Job" && object["spec"]["template"]["spec"]["containers"][0]["name"] == "rollout"
+    };
+    assert!(objects.iter().find(is_rollout).unwrap()["metadata"]["annotations"]["helm.sh/hook-weight"].is_null());
     assert_eq!(
         job["spec"]["template"]["spec"]["volumes"][0]["secret"]["secretName"],
         "mine"
@@ -37,7 +40,7 @@ fn the_sql_runs_last_in_each_release() {
     }
 }
 
-/// The Jobs may read only the declared Secrets, and the CronJob exists only if there are any.
+/// The Jobs may read only the declared Secrets, and the Deployment that watches them exists only if there are any.
 #[test]
 fn the_accounts_jobs_read_only_their_secrets() {
     let user = "accounts.users[0].name=analyst,accounts.users[0].passwordSecret=mine";
@@ -53,7 +56,7 @@ fn the_accounts_jobs_read_only_their_secrets() {
             Vec::from_iter(on_secrets.map(|rule| rule["resourceNames"].clone())),
             Vec::from_iter(secrets)
         );
-        let jobs = objects.iter().filter(|object| object["apiVersion"] == "batch/v1");
+        let jobs = objects.iter().filter(|object| object["spec"]["template"].is_object());
         assert_eq!(jobs.count(), kinds, "{values}");
     }
 }

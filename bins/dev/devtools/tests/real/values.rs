@@ -10,8 +10,8 @@ const INVALID_VALUES: [(&str, &str, &str); 24] = [
     ("mysql-group", "spec.durabilty=SemiSync", "durabilty"),
     ("mysql-group", "spec.semiSync.minWaitcount=1", "minWaitcount"),
     ("mysql-group", "spec.durability=semisync", "SemiSync"),
+    ("bloodraven", "replicas=0", "replicas"),
     // A null would be rendered as 0.
-    ("bloodraven", "replicas=null", "replicas"),
     (
         "mysql-group",
         "mysql.terminationGracePeriodSeconds=null",
@@ -189,6 +189,7 @@ fn incomplete_charts_are_refused() {
     let controllers = [
         "files/alerts.yaml",
         "files/dashboard.json",
+        "files/mysql-dashboard.json",
         "files/crds/mysqlfailovergroups.shipstream.io.yaml",
         "files/nats/permissions.conf",
         "files/optional/node-taints.yaml",

@@ -14,6 +14,7 @@ mod fleet;
 mod in_sync_set;
 mod kill;
 mod lease;
+mod monitoring;
 mod one_history;
 mod one_writer;
 mod outcomes;

@@ -1,16 +1,20 @@
 //! Does the everyday chores with the commands of the manual's pages, while an application writes.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+
 use anyhow::{Context as _, ensure};
 
-use super::guides::{SHELL, upgrade_group};
-use super::{JOB_TIMEOUT, Steps};
-use crate::cluster::maintenance::GROUP;
+use super::guides::{SETTING, SHELL, VOLUMES, upgrade_group};
+use super::{JOB_TIMEOUT, Steps, WITH_PROXY, WITH_ROLLOUT, check_sizes};
+use crate::cluster::client::{Client, capture_stdout};
+use crate::cluster::maintenance::{GROUP, Group, pod};
 use crate::cluster::manual::{Manual, Section};
 use crate::cluster::writer::Writer;
 
 const ADD: Section = Section("accounts.md", "Add a database and an account");
 const ROTATE: Section = Section("accounts.md", "Rotate a password");
 const TOP: Section = Section("slow-statements.md", "Finding slow statements");
+const SLOW_LOG: Section = Section("slow-statements.md", "The slow query log");
 const PASSWORD: [&str; 3] = [
     "get",
     "secret/orders-analyst",
@@ -24,11 +28,90 @@ const ROTATIONS: [&str; 4] = [
 ];
 
 impl Steps<'_> {
-    /// Installs this release, declares an account, rotates its password, removes it, and uninstalls everything.
+    /// Installs this release, does each chore, and uninstalls everything. One session behind the proxy lasts through all of them.
     pub(super) fn test_chores(&self) -> anyhow::Result<()> {
         let manual = &Manual::open(self.client)?;
+        manual.set_group_values(&[WITH_PROXY]);
         self.report("the quick start installed a group", self.follow_quick_start(manual))?;
-        let writer = &Writer::start(self.client, GROUP)?;
+        let (writer, proxy) = (&Writer::start(self.client, GROUP)?, format!("mysql-{GROUP}-proxy"));
+        self.client
+            .kubectl(&["rollout", "status", "deployment", &proxy, "--timeout=3m"])?;
+        let mut session = writer.open_session(&proxy)?;
+        let mut input = session.stdin.take().context("writing to the client")?;
+        let mut rows = BufReader::new(session.stdout.take().context("reading from the client")?).lines();
+        writeln!(input, "SET @kept = 7; SELECT @kept;")?;
+        rows.next().context("the proxy gave no session")??;
+
+        self.change_servers(manual, writer)?;
+        self.manage_accounts(manual, writer)?;
+        self.measure(writer, "the controllers became highly available", || {
+            self.add_controllers()
+        })?;
+        writeln!(input, "SELECT @kept;")?;
+        let kept = rows.next().context("the proxy's client got an error")??;
+        ensure!(kept == "7", "the proxy's client lost its session: {kept}");
+        drop(input);
+        session.wait()?;
+        self.finish(writer)
+    }
+
+    fn change_servers(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<()> {
+        let (client, group) = (self.client, Group(self.client));
+        manual.merge_values(SETTING)?;
+        self.measure(writer, "a setting was changed without a restart", || {
+            without_restart(client, || manual.run(SETTING).map(drop))?;
+            check_setting(writer)?;
+            let primary = pod(&group.primary()?);
+            let file = [
+                "exec",
+                &primary,
+                "--container=mysql",
+                "--",
+                "cat",
+                "/etc/mysql-settings/my.cnf",
+            ];
+            let is_kept = |file: &str| file.contains("long_query_time = 2");
+            client
+                .wait_until("the option file", JOB_TIMEOUT, &file, is_kept)
+                .map(drop)
+        })?;
+        self.report(
+            "the slow log has a statement without its values",
+            check_slow_log(manual, writer, group),
+        )?;
+        manual.merge_values(VOLUMES)?;
+        self.measure(writer, "the volumes grew without a restart, and do not shrink", || {
+            without_restart(client, || manual.run(VOLUMES).map(drop))?;
+            let smaller = manual.with_group_values(&["mysql.storage.size=15Gi"], || upgrade_group(manual));
+            let error = smaller.err().map(|error| error.to_string()).unwrap_or_default();
+            ensure!(error.contains("cannot shrink"), "a smaller size gave: {error}");
+            check_volumes(client)
+        })?;
+        self.measure(
+            writer,
+            "the memory was changed within the cooldown of a planned failover",
+            || {
+                capture_stdout(&mut client.plugin(&["promote", GROUP, "--wait"]))?;
+                let [.., memory] = WITH_ROLLOUT;
+                manual.set_group_values(&[memory]);
+                let upgraded = manual.with_group_values(&["spec.failoverCooldown=1h"], || upgrade_group(manual));
+                upgraded.with_context(|| client.diagnostics())?;
+                check_sizes(writer)
+            },
+        )
+    }
+
+    /// The quick start's single NATS server becomes a cluster, which a failover then uses.
+    fn add_controllers(&self) -> anyhow::Result<()> {
+        self.install_controllers(&[])?;
+        let own = "--selector=app.kubernetes.io/instance=bloodraven";
+        self.client
+            .kubectl(&["rollout", "status", "statefulset,deployment", own, "--timeout=5m"])?;
+        Group(self.client).wait_until_protected()?;
+        capture_stdout(&mut self.client.plugin(&["promote", GROUP, "--wait"])).map(drop)
+    }
+
+    fn manage_accounts(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<()> {
         manual.merge_values(ADD)?;
         self.measure(writer, "an account was added", || {
             ensure!(
@@ -66,9 +149,54 @@ impl Steps<'_> {
             let output = manual.run_block(SHELL, 0, query)?;
             ensure!(output.contains("locked: Y"), "the account is not locked: {output}");
             Ok(())
-        })?;
-        self.finish(writer)
+        })
     }
+}
+
+/// Runs `action`, which must neither replace a server's pod nor restart one of its containers.
+pub(super) fn without_restart(client: &Client, action: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let fields = "-o=jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[*].restartCount}";
+    let read = || client.kubectl(&["get", "pods", "--selector=app.kubernetes.io/name=mysql", fields]);
+    let before = read()?;
+    action().with_context(|| client.diagnostics())?;
+    let after = read()?;
+    ensure!(before == after, "the servers' pods were {before}, and are {after}");
+    Ok(())
+}
+
+pub(super) fn check_setting(writer: &Writer<'_>) -> anyhow::Result<()> {
+    let setting = writer.query("SELECT @@long_query_time")?;
+    ensure!(setting.trim() == "2.000000", "long_query_time is {setting}");
+    Ok(())
+}
+
+pub(super) fn check_volumes(client: &Client) -> anyhow::Result<()> {
+    let sizes = "-o=jsonpath={.items[*].spec.resources.requests.storage} {.items[*].spec.volumeClaimTemplates[0].spec.resources.requests.storage}";
+    let sizes = client.kubectl(&[
+        "get",
+        "pvc,statefulsets",
+        "--selector=app.kubernetes.io/name=mysql",
+        sizes,
+    ])?;
+    ensure!(
+        sizes.trim() == ["20Gi"; 6].join(" "),
+        "the claims and their templates have {sizes}"
+    );
+    Ok(())
+}
+
+fn check_slow_log(manual: &Manual<'_>, writer: &Writer<'_>, group: Group<'_>) -> anyhow::Result<String> {
+    writer.query("SELECT SLEEP(2.1), 'private'")?;
+    let logs = ["logs", &pod(&group.primary()?), "--container=slow-log"];
+    group
+        .0
+        .wait_until("the entry", JOB_TIMEOUT, &logs, |log| log.contains("SLEEP"))?;
+    let log = manual.run(SLOW_LOG)?;
+    ensure!(
+        log.contains("SELECT SLEEP(?.?), ?") && !log.contains("private"),
+        "the log has {log}"
+    );
+    Ok(format!(":\n{log}"))
 }
 
 fn check_top(manual: &Manual<'_>) -> anyhow::Result<String> {

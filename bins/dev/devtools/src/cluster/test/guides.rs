@@ -15,8 +15,9 @@ const MOVE: Section = Section("quick-start.md", "3. Move the primary");
 const BACKUP: Section = Section("backup.md", "Enable backups");
 const PROXY: Section = Section("proxy.md", "Install");
 const UPGRADE: Section = Section("install.md", "Upgrade");
-const SETTING: Section = Section("settings.md", "Change a setting");
-const VOLUMES: Section = Section("volumes.md", "Expand the volumes");
+const ROLLOUT: Section = Section("maintenance.md", "Roll out by hand");
+pub(super) const SETTING: Section = Section("settings.md", "Change a setting");
+pub(super) const VOLUMES: Section = Section("volumes.md", "Expand the volumes");
 const CRASH: Section = Section("rehearsal.md", "Crash the primary");
 pub(super) const SHELL: Section = Section("sql.md", "Open a root shell");
 const SQL: Section = Section("sql.md", "Apply SQL from a Secret");
@@ -50,8 +51,7 @@ impl Steps<'_> {
             || {
                 manual.set_group_values(&self.images.group_values(self.images.mysql.as_ref()));
                 manual.run_block(PROXY, 0, "")?;
-                group.roll_out()?;
-                manual.run_block(PROXY, 1, "").map(drop)
+                group.roll_out()
             },
         )?;
         self.report("the primary runs MySQL", check_version(writer))?;
@@ -156,7 +156,8 @@ impl Steps<'_> {
             "a mistyped setting stopped the rollout at the first replica",
             || {
                 let primary = group.primary()?;
-                let outcome = manual.with_group_values(&[TYPO], || manual.run(SETTING));
+                let outcome =
+                    manual.with_group_values(&[TYPO], || manual.run(SETTING).and_then(|_| manual.run(ROLLOUT)));
                 let error = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
                 let sites = group.field("{.spec.sites[*].name}")?;
                 let mut replicas = sites.split_whitespace().filter(|site| *site != primary).map(pod);
@@ -236,7 +237,7 @@ fn check_defaults(group: Group<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the manual's `helm upgrade`, without a rollout.
+/// Runs the manual's `helm upgrade`.
 pub(super) fn upgrade_group(manual: &Manual<'_>) -> anyhow::Result<String> {
     manual.run_block(SETTING, 0, "")
 }

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use bloodraven_lab::random_hex;
 
+use super::chores::{check_setting, check_volumes, without_restart};
 use super::{CONTROLLERS, CRD_NAME, NO_COOLDOWN, Steps};
 use crate::cluster::images::Images;
 use crate::cluster::maintenance::{GROUP, Group};
@@ -31,26 +32,21 @@ impl Steps<'_> {
         self.report("everything is uninstalled", self.uninstall())?;
 
         client.kubectl(&["create", "namespace", &client.namespace])?;
-        let sync = || {
+        let sync = |more: &[&str]| {
             client.render_and_apply(CONTROLLERS, "bloodraven", &self.images.controller_values())?;
             client.kubectl(&["wait", "--for=condition=Established", "crd", CRD_NAME])?;
-            let values = [self.images.group_values(mysql), vec![NO_COOLDOWN.to_owned()]].concat();
+            let mut values = self.images.group_values(mysql);
+            values.extend([NO_COOLDOWN].iter().chain(more).map(|value| (*value).to_owned()));
             client.render_and_apply(GROUP, "mysql-group", &values)?;
-            client
-                .kubectl(&["wait", "--for=condition=Complete", "jobs", "--all", "--timeout=2m"])
-                .with_context(|| client.diagnostics())?;
             group.wait_until_ready()
         };
-        self.report("the rendered charts are applied", sync().map(|()| String::new()))?;
+        self.report("the rendered charts are applied", sync(&[]).map(|()| String::new()))?;
         let (secrets, writer) = (
             client.kubectl(&["get", "secrets", SECRETS])?,
             Writer::start(client, GROUP)?,
         );
         group.wait_until_protected()?;
-        self.measure(&writer, "they are rendered and applied again", || {
-            client.kubectl(&["delete", "jobs", "--all"])?;
-            sync()
-        })?;
+        self.measure(&writer, "they are rendered and applied again", || sync(&[]))?;
         ensure!(
             client.kubectl(&["get", "secrets", SECRETS])? == secrets,
             "a Secret has changed"
@@ -61,6 +57,16 @@ impl Steps<'_> {
             "doctor reports\n{report}\nbut after helm install\n{expected}"
         );
         self.report("doctor has the same result", Ok(format!(":\n{report}")))?;
+        self.measure(
+            &writer,
+            "a sync changed a setting and grew the volumes, without a restart",
+            || {
+                let changes = ["mysql.settings.long_query_time=2", "mysql.storage.size=20Gi"];
+                without_restart(client, || sync(&changes))?;
+                check_setting(&writer)?;
+                check_volumes(client)
+            },
+        )?;
         self.measure(&writer, "the primary's pod was evicted", || group.evict_primary())?;
         self.report(
             "every acknowledged write is present",

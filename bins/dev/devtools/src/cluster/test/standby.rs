@@ -45,6 +45,8 @@ impl Steps<'_> {
         manual.set_group_values(&self.images.group_values(self.images.older_mysql.as_ref()));
         manual.set_group_values(&[NO_COOLDOWN, "mysql.resources.requests.cpu=50m"]);
         manual.set_controller_values(&self.images.controller_values());
+        // The guide's upgrade must keep the NATS cluster that `install_controllers` installs.
+        manual.set_controller_values(&["highAvailability=true".to_owned()]);
         manual.run_block(VALUES, 0, "")?;
         self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
         self.report(
