@@ -22,6 +22,7 @@ use crate::commands::promote::Promote;
 use crate::commands::reclone::Reclone;
 use crate::commands::retire::Retire;
 use crate::commands::rollout::Rollout;
+use crate::commands::rotate_passwords::RotatePasswords;
 use crate::commands::runbook::Runbook;
 use crate::commands::runs::Runs;
 use crate::commands::seed::Seed;
@@ -175,6 +176,11 @@ pub(crate) enum Verb {
     /// previous password works for a grace period. Exit codes: 0 up to date, 1 refused, 2 a statement failed, 6 timed out, 64
     /// usage error, 69 API server unreachable or request refused.
     Accounts(DeclaredAccounts),
+    /// Replace the passwords of the controllers' account and of the replication account, without a denied login.
+    ///
+    /// Every site must be reachable. If the command is interrupted, run it again. Exit codes: 0 rotated, 1 refused, 2 a statement
+    /// failed, 6 timed out, 64 usage error, 69 API server unreachable or request refused.
+    RotatePasswords(RotatePasswords),
     /// Open the mysql client as root on the primary, or on another site.
     ///
     /// Only for servers of the mysql-group chart, and needs access to pods/exec. Statements can be piped in. Exit codes: that of

@@ -32,7 +32,8 @@ use crate::cluster::api::ApiServer;
 use crate::cluster::failure;
 use crate::commands::{
     accounts, ack_hold, backup, cancel, check_source, choose, claim, cutover, doctor, errant, explain, hold, pause,
-    prepare, presync, promote, reclone, retire, rollout, runbook, runs, seed, shell, sql, status, top, verify, volumes,
+    prepare, presync, promote, reclone, retire, rollout, rotate_passwords, runbook, runs, seed, shell, sql, status,
+    top, verify, volumes,
 };
 use crate::operations::site_change;
 use crate::output::{exit, terminal};
@@ -153,6 +154,7 @@ async fn dispatch(server: &ApiServer, arguments: &Arguments) -> anyhow::Result<u
         Verb::Errant(options) => errant::run(server, options).await,
         Verb::Sql(options) => sql::run(server, options).await,
         Verb::Accounts(options) => accounts::run(server, options).await,
+        Verb::RotatePasswords(options) => rotate_passwords::run(server, options).await,
         Verb::Shell(options) => shell::run(server, &arguments.cluster, options).await,
         Verb::Top(options) => top::run(server, options).await,
         Verb::Retire(options) => retire::run(server, options).await,

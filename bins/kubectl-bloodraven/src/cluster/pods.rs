@@ -88,6 +88,13 @@ impl Pod {
         self.0.annotations().contains_key(OPTION_FILE_ANNOTATION)
     }
 
+    /// The Secret behind one of its volumes.
+    pub(crate) fn volume_secret(&self, volume: &str) -> Option<&str> {
+        let mut volumes = items(&self.0.data, "/spec/volumes");
+        let found = volumes.find(|one| one.get("name").is_some_and(|name| name == volume))?;
+        found.pointer("/secret/secretName")?.as_str()
+    }
+
     /// The directory in which a regular container has all files of this Secret.
     pub(crate) fn mount_path(&self, secret: &str) -> Option<&str> {
         let is_whole = |volume: &&Value| {

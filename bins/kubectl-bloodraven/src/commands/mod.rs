@@ -19,6 +19,7 @@ pub(crate) mod promote;
 pub(crate) mod reclone;
 pub(crate) mod retire;
 pub(crate) mod rollout;
+pub(crate) mod rotate_passwords;
 pub(crate) mod runbook;
 pub(crate) mod runs;
 pub(crate) mod seed;

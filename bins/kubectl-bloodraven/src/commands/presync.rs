@@ -20,9 +20,8 @@ use crate::cluster::api::ApiServer;
 use crate::output::exit::{self, report_error};
 use crate::servers::certificate_secrets::{SecretLocation, entry};
 use crate::servers::certificates::signing::{Certified, create_authority, sign_certificate};
+use crate::servers::passwords::generate_password;
 
-/// The longest password that `CHANGE REPLICATION SOURCE TO` accepts, in hexadecimal digits.
-const PASSWORD_BYTES: usize = 16;
 /// Argo CD would delete a Secret that has the release's labels, or that an earlier render contained.
 const ARGO_ANNOTATIONS: [(&str, &str); 2] = [
     ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
@@ -180,9 +179,7 @@ impl Generated {
         let mut missing = self.text.clone();
         missing.retain(|key, value| !equals(key, value));
         for key in self.passwords.iter().filter(|key| !has(key)) {
-            let mut bytes = [0; PASSWORD_BYTES];
-            getrandom::fill(&mut bytes).context("generating a password")?;
-            missing.insert(key.clone(), format!("{:032x}", u128::from_le_bytes(bytes)));
+            missing.insert(key.clone(), generate_password()?);
         }
         let has_pair = has("tls.crt") && has("tls.key");
         let made = match &self.signer {

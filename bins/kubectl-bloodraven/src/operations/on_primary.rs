@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bloodraven_group::{primary, standby};
 use bloodraven_mysql::{Administrator as Session, AdministratorError};
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::sql::quoted;
 use bloodraven_types::{Group, SiteName, plugin};
 use clap::Args;
 use tokio::time::{sleep, timeout};
@@ -20,6 +21,7 @@ use crate::servers::args::Access;
 use crate::servers::connections::{target, value};
 use crate::servers::passwords::{self, Administrator};
 use crate::servers::route::{Forwarding, check_addresses, open_route};
+use crate::servers::rows::text;
 use crate::values::{parse_duration, parse_group};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +36,7 @@ const IN_TRANSACTION: u16 = 1568;
 /// The group, and how to reach its primary.
 #[derive(Debug, Args)]
 pub(crate) struct OnPrimary {
-    /// Name of the group.
+    /// Name of the group. For a group of the mysql-group chart, the command logs in as root unless --user or --secret is given.
     #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Forward a port to the primary's pod even if its address is reachable, for an account such as root@127.0.0.1.
@@ -64,6 +66,19 @@ pub(crate) enum Failure {
     Final { code: u8, problem: String },
 }
 
+impl From<anyhow::Error> for Failure {
+    /// Only a missing permission is certain to last.
+    fn from(error: anyhow::Error) -> Self {
+        let problem = format!("{error:#}");
+        if matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if [401, 403].contains(&status.code)) {
+            let code = exit::UNAVAILABLE;
+            Self::Final { code, problem }
+        } else {
+            Self::Transient(problem)
+        }
+    }
+}
+
 /// Repeats `work` on the current primary until it returns its summary or fails for good. Returns the exit code.
 pub(crate) async fn run(
     server: &ApiServer,
@@ -79,9 +94,7 @@ pub(crate) async fn run(
         eprintln!("warning: nothing was applied, because the group is a standby and gets its changes from its source");
         return Ok(exit::SUCCESS);
     }
-    let Some(login) = passwords::administrator_credentials(server, &group, &options.access).await? else {
-        return Ok(report_error(exit::USAGE, "pass --user or --secret"));
-    };
+    let login = passwords::administrator_credentials(server, &group, &options.access).await?;
     let task = Task {
         server,
         options,
@@ -103,7 +116,8 @@ pub(crate) async fn run(
 struct Task<'a, W> {
     server: &'a ApiServer,
     options: &'a OnPrimary,
-    login: Administrator,
+    /// Without one, the chart's root is used.
+    login: Option<Administrator>,
     work: W,
     start: Instant,
 }
@@ -136,8 +150,7 @@ impl<W: AsyncFn(&mut Session, &SiteName) -> Result<String, Failure>> Task<'_, W>
     }
 
     async fn attempt(&self) -> Result<String, Failure> {
-        let group = self.server.group(&self.options.group).await;
-        let group = group.map_err(|error| Failure::Transient(format!("{error:#}")))?;
+        let group = self.server.group(&self.options.group).await?;
         let site = primary::published(&group).and_then(|site| group.site(site));
         let site = site.ok_or_else(|| Failure::Transient("the group has no primary".to_owned()))?;
         tokio::select! {
@@ -164,16 +177,36 @@ impl<W: AsyncFn(&mut Session, &SiteName) -> Result<String, Failure>> Task<'_, W>
             code: exit::NOT_STARTED,
             problem,
         };
-        let credentials = self.login.credentials_for(group, access);
-        let credentials = credentials.map_err(|error| refused(error.to_string()))?;
-        let forwarding = if self.options.port_forward {
+        let credentials = match &self.login {
+            Some(login) => Some(
+                login
+                    .credentials_for(group, access)
+                    .map_err(|error| refused(error.to_string()))?
+                    .clone(),
+            ),
+            None if access.address.is_empty() => passwords::read_chart_root(self.server, group, site).await?,
+            None => None,
+        };
+        let credentials = credentials.ok_or_else(|| Failure::Final {
+            code: exit::USAGE,
+            problem: format!(
+                "pass --user or --secret, because {name} is not reached through a pod of the mysql-group chart"
+            ),
+        })?;
+        let forwarding = if self.options.port_forward || self.login.is_none() {
             Forwarding::Always
         } else {
             Forwarding::IfUnreachable
         };
         let route = open_route(self.server, group, access, site, forwarding).await;
         let route = route.map_err(|error| refused(format!("{error:#}")))?;
-        let connected = target(site, &route, credentials).connect().await;
+        if self.login.is_none() && !route.is_forwarded() {
+            let failure = route.forwarding_failure();
+            return Err(Failure::Transient(
+                failure.unwrap_or_else(|| format!("{name} has no pod")),
+            ));
+        }
+        let connected = target(site, &route, &credentials).connect().await;
         let mut session = connected.map_err(|error| {
             let problem = format!("cannot log in to {name}: {error}");
             match (route.forwarding_failure(), error) {
@@ -247,6 +280,47 @@ pub(crate) async fn require_writable(session: &mut Session, site: &SiteName) -> 
         Some("0") => Ok(()),
         Some(_) | None => Err(Failure::Transient(format!("{site} does not accept writes"))),
     }
+}
+
+/// Takes a lock that lasts as long as the session. Without it, two runs could both rotate a password, and so evict the old one.
+pub(crate) async fn lock(session: &mut Session, site: &SiteName, name: &str) -> Result<(), Failure> {
+    require_writable(session, site).await?;
+    // The session of a client that has lost power must not keep the lock.
+    let query = format!(
+        "SET SESSION wait_timeout = 60; SELECT GET_LOCK({}, 10) AS is_locked",
+        quoted(name)
+    );
+    let rows = session.query(&query).await.map_err(|_| lost(site))?.concat();
+    if rows.iter().any(|row| text(row, "is_locked") == "1") {
+        return Ok(());
+    }
+    Err(Failure::Transient(
+        "another run of this command is in progress".to_owned(),
+    ))
+}
+
+/// Fails while a commit would wait for a replica to connect, because a change of an account that waits blocks every login.
+pub(crate) async fn require_acknowledgers(session: &mut Session, site: &SiteName) -> Result<(), Failure> {
+    let query = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'; SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_count'";
+    let rows = session.query(query).await.map_err(|_| lost(site))?.concat();
+    // The plugins before 8.0.26 say "master" and "slave".
+    let find = |endings: [&str; 2]| {
+        let row = (rows.iter()).find(|row| {
+            endings
+                .iter()
+                .any(|ending| text(row, "variable_name").ends_with(ending))
+        });
+        row.map(|row| text(row, "value")).unwrap_or_default()
+    };
+    let number = |endings| find(endings).parse::<u64>().unwrap_or_default();
+    if find(["source_status", "master_status"]) == "ON"
+        && number(["source_clients", "master_clients"]) < number(["replica_count", "slave_count"])
+    {
+        let reason =
+            "too few replicas are connected, and a change of an account that waits for them would block every login";
+        return Err(Failure::Transient(reason.to_owned()));
+    }
+    Ok(())
 }
 
 /// The error's symbol in parentheses, or nothing without the Performance Schema.

@@ -29,6 +29,13 @@ impl Target {
         Administrator::connect(options, &self.address).await
     }
 
+    /// Changes the options of later sessions.
+    pub(crate) fn configure(&mut self, change: impl FnOnce(&mut MysqlOptions)) {
+        if let Ok(options) = &mut self.options {
+            change(options);
+        }
+    }
+
     /// Opens a session like those of the controllers, which can change the server's role.
     pub(crate) async fn open(&self, statement_timeout: Duration) -> anyhow::Result<MysqlSession> {
         let options = MysqlOptions {

@@ -20,7 +20,7 @@ use super::route::{Route, open_routes};
 use crate::cluster::api::ApiServer;
 
 /// `ER_ACCESS_DENIED_ERROR`.
-const ACCESS_DENIED: u16 = 1045;
+pub(crate) const ACCESS_DENIED: u16 = 1045;
 /// The timeout for connecting and authenticating.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -9,12 +9,11 @@ use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
 use k8s_openapi::api::core::v1;
 use kube::Api;
-use kube::api::{AttachParams, ListParams};
+use kube::api::AttachParams;
 use tempfile::NamedTempFile;
 
-use super::locate::locate_server;
+use super::locate::locate_pod;
 use crate::cluster::api::ApiServer;
-use crate::cluster::pods;
 
 /// With this flag and a path, the plugin copies that file to its output. The sidecar's image has the plugin but no `cat`.
 pub(crate) const COPY_FLAG: &str = "--copy-to-stdout";
@@ -32,15 +31,10 @@ pub(crate) async fn download(
     site: &SiteSpec,
     path: &str,
 ) -> anyhow::Result<NamedTempFile> {
-    let place = locate_server(server, group, site)
+    let (place, pod) = locate_pod(server, group, site)
         .await?
         .context("the site is not a pod of this cluster")?;
-    let named = ListParams::default().fields(&format!("metadata.name={}", place.pod));
-    let found = pods::list(server, &place.namespace, &named).await?;
-    let container = found
-        .iter()
-        .find_map(pods::Pod::sidecar_name)
-        .context("the site's pod has no sidecar")?;
+    let container = pod.sidecar_name().context("the site's pod has no sidecar")?;
     let api: Api<v1::Pod> = Api::namespaced(server.client(), &place.namespace);
     let streams = AttachParams::default()
         .container(container)

@@ -44,6 +44,20 @@ enum ClusterAddress<'a> {
     Ip { namespace: &'a str, address: IpAddr },
 }
 
+/// As [`locate_server`], and with the pod itself.
+pub(super) async fn locate_pod(
+    server: &ApiServer,
+    group: &Group,
+    site: &SiteSpec,
+) -> anyhow::Result<Option<(PodPort, Pod)>> {
+    let Some(place) = locate_server(server, group, site).await? else {
+        return Ok(None);
+    };
+    let named = ListParams::default().fields(&format!("metadata.name={}", place.pod));
+    let pod = pods::list(server, &place.namespace, &named).await?.pop();
+    Ok(pod.map(|pod| (place, pod)))
+}
+
 /// Finds the pod and port of a site's MySQL server. `None` if the host is not an address in this cluster.
 pub(super) async fn locate_server(
     server: &ApiServer,

@@ -7,13 +7,14 @@ use anyhow::{Context, bail};
 use bloodraven_prerequisites::{AccountSpec, Role};
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use bloodraven_types::tls::TlsMode;
-use bloodraven_types::{Group, kubectl};
+use bloodraven_types::{Group, SiteSpec, kubectl};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt as _};
 use secrecy::SecretString;
 
 use super::args::{Access, Accounts};
+use super::locate::locate_pod;
 use crate::cluster::api::ApiServer;
 
 /// The fix for text in the wrong encoding.
@@ -174,13 +175,26 @@ pub(crate) async fn given_or_controllers(
     }))
 }
 
-/// An account in the group's `spec.credentials`. As for the controllers, the Secret must be labelled for the group.
+/// An account in the group's `spec.credentials`.
 async fn read_own_account(
     server: &ApiServer,
     group: &Group,
     role: Role,
 ) -> anyhow::Result<Option<(Option<String>, SecretString)>> {
-    let Some(own) = group.spec.credentials.as_ref().filter(|_| role != Role::Sidecar) else {
+    if role == Role::Sidecar {
+        return Ok(None);
+    }
+    let Some(secret) = read_own_secret(server, group).await? else {
+        return Ok(None);
+    };
+    let place = format!("Secret {} (spec.credentials.accountsSecret)", secret.name_any());
+    let account = account_credentials(&secret.data.unwrap_or_default(), Some(role));
+    account.context(place).map(Some)
+}
+
+/// The Secret with the group's own accounts, if it has any. As for the controllers, it must be labelled for the group.
+pub(crate) async fn read_own_secret(server: &ApiServer, group: &Group) -> anyhow::Result<Option<Secret>> {
+    let Some(own) = &group.spec.credentials else {
         return Ok(None);
     };
     let (name, owner) = (&own.accounts_secret, &group.key.name);
@@ -200,11 +214,43 @@ async fn read_own_account(
             )
         );
     }
-    let data = secret.data.unwrap_or_default();
-    if !data.contains_key("replication-password") {
+    if !(secret.data.as_ref()).is_some_and(|data| data.contains_key("replication-password")) {
         bail!("{} has no key replication-password", place());
     }
-    account_credentials(&data, Some(role)).with_context(place).map(Some)
+    Ok(Some(secret))
+}
+
+/// Root's credentials for a server of the `mysql-group` chart, from the Secret that the site's pod mounts. They work only through a
+/// port that is forwarded to that pod, which has the password anyway. `None` for any other server.
+pub(crate) async fn read_chart_root(
+    server: &ApiServer,
+    group: &Group,
+    site: &SiteSpec,
+) -> anyhow::Result<Option<Credentials>> {
+    let Some((place, pod)) = locate_pod(server, group, site).await? else {
+        return Ok(None);
+    };
+    let Some(name) = pod.volume_secret("accounts").filter(|_| pod.is_from_chart()) else {
+        return Ok(None);
+    };
+    let api: Api<Secret> = Api::namespaced(server.client(), &place.namespace);
+    let secret = api.get(name).await.with_context(|| format!("reading Secret {name}"))?;
+    let key = format!("key root-password of Secret {name}");
+    let bytes = secret
+        .data
+        .and_then(|mut data| data.remove("root-password"))
+        .unwrap_or_default();
+    Ok(Some(Credentials {
+        user: "root".to_owned(),
+        password: trim_password(decode_utf8(&bytes.0, &key)?, &key)?,
+    }))
+}
+
+/// A random password of 32 characters, the most that `CHANGE REPLICATION SOURCE TO` accepts.
+pub(crate) fn generate_password() -> anyhow::Result<String> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).context("generating a password")?;
+    Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
 }
 
 /// `username` and `password` of a Secret.
@@ -225,7 +271,7 @@ async fn read_secret_credentials(
 
 /// Extracts one account's credentials. A Secret with several accounts, like the chart's, prefixes the keys with the
 /// role.
-fn account_credentials(
+pub(crate) fn account_credentials(
     data: &BTreeMap<String, ByteString>,
     role: Option<Role>,
 ) -> anyhow::Result<(Option<String>, SecretString)> {

@@ -66,6 +66,10 @@ impl Route {
         self
     }
 
+    pub(crate) const fn is_forwarded(&self) -> bool {
+        matches!(self.forward, Ok(Some(_)))
+    }
+
     /// Why port forwarding failed, if it did.
     pub(crate) fn forwarding_failure(&self) -> Option<String> {
         match &self.forward {

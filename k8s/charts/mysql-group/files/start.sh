@@ -159,6 +159,10 @@ done
         account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset "$tls"
         say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
+        # `kubectl bloodraven accounts` grants this role the views of the declared databases.
+        say "CREATE ROLE IF NOT EXISTS bloodraven_views;"
+        say "GRANT bloodraven_views TO $(quoted "$PROXY_USER")@'%';"
+        say "SET DEFAULT ROLE bloodraven_views TO $(quoted "$PROXY_USER")@'%';"
         if [ -n "${APP_DATABASE:-}" ]; then
             grant_on_database "SELECT, SHOW VIEW" "$PROXY_USER"
         fi

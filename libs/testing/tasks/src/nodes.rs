@@ -66,4 +66,6 @@ pub enum NodeScenario {
     SplitBrain,
     /// The controllers are uninstalled and installed again.
     Reinstall,
+    /// A new group goes from one site to three under load, and then its first node loses power.
+    Growth,
 }

@@ -24,16 +24,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::declaration::Declaration;
 use self::server::ServerState;
 use crate::cluster::api::ApiServer;
-use crate::operations::on_primary::{self, Failure, OnPrimary, apply, lost, require_writable};
+use crate::operations::on_primary::{self, Failure, OnPrimary, apply, lost};
 use crate::output::exit::{self, report_error};
-use crate::servers::connections::value;
 
 /// How late an old password may be discarded.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// `accounts`.
 #[derive(Debug, Args)]
-#[command(mut_group("login", |login| login.required(true)))]
 pub(crate) struct DeclaredAccounts {
     /// A YAML file with databases, users and passwordGracePeriod, as under accounts in the values of the mysql-group chart.
     #[arg(long, value_name = "PATH")]
@@ -99,15 +97,17 @@ async fn apply_once(server: &ApiServer, options: &DeclaredAccounts, declaration:
         if statements.is_empty() {
             return Ok(format!("the accounts on {site} are up to date"));
         }
-        if state.lacks_acknowledgers && !options.dry_run {
-            let reason = "too few replicas are connected, and a change of an account that waits for them would block every login";
-            return Err(Failure::Transient(reason.to_owned()));
+        if !options.dry_run {
+            on_primary::require_acknowledgers(session, site).await?;
         }
         for statement in &statements {
             println!("{}", statement.place);
         }
         if options.dry_run {
-            return Ok(format!("{} changes are needed on {site}; none was made", statements.len()));
+            return Ok(format!(
+                "{} changes are needed on {site}; none was made",
+                statements.len()
+            ));
         }
         apply(session, site, &statements).await?;
         Ok(format!("made {} changes on {site}", statements.len()))
@@ -119,22 +119,8 @@ async fn apply_once(server: &ApiServer, options: &DeclaredAccounts, declaration:
     Ok(report_error(code.max(exit::NOT_STARTED), &problems.join("\n")))
 }
 
-/// The lock lasts as long as the session. Without it, two runs could both rotate a password, and so evict the old one.
 async fn lock_and_read(session: &mut Session, site: &SiteName) -> Result<ServerState, Failure> {
-    require_writable(session, site).await?;
-    // The session of a client that has lost power must not keep the lock.
-    session
-        .query("SET SESSION wait_timeout = 60")
-        .await
-        .map_err(|_| lost(site))?;
-    let locked = session
-        .query("SELECT GET_LOCK('bloodraven.accounts', 10) AS is_locked")
-        .await;
-    if value(&locked.map_err(|_| lost(site))?, "is_locked").as_deref() != Some("1") {
-        return Err(Failure::Transient(
-            "another run of this command is in progress".to_owned(),
-        ));
-    }
+    on_primary::lock(session, site, "bloodraven.accounts").await?;
     ServerState::read(session).await.map_err(|error| match error {
         AdministratorError::Refused { .. } => refuse(anyhow::Error::from(error).context("reading the accounts")),
         AdministratorError::Unreachable(_) => lost(site),

@@ -24,6 +24,13 @@ use crate::output::render::formatting::duration_text;
 const UNSUPPORTED_PRIVILEGES: [&str; 3] = ["GRANT OPTION", "PROXY", "USAGE"];
 /// The longest database name in a grant, including its escapes.
 const MAX_PATTERN_LENGTH: usize = 64;
+/// Logins wait while a statement changes accounts.
+const ACCOUNTS_PER_STATEMENT: usize = 50;
+/// The default role of the proxy's account, which the chart creates.
+const VIEWS_ROLE: &str = "bloodraven_views";
+
+/// The accounts that get or lose the same privileges, such as ``SELECT ON `app`.*``.
+type Grantees = BTreeMap<String, Vec<String>>;
 
 /// The statements that make the server match the declaration. Each one's `place` describes it without a password.
 pub(super) fn plan_all(
@@ -36,9 +43,11 @@ pub(super) fn plan_all(
         place: format!("create the database {name}"),
         text: format!("CREATE DATABASE IF NOT EXISTS {}", identifier(name)),
     }));
+    statements.extend(show_views_to_proxy(&names, server));
     let Some(users) = &declaration.users else {
         return Ok(statements);
     };
+    let (mut revokes, mut alterations, mut grants) = (Grantees::new(), Vec::new(), Grantees::new());
     for ((account, user), password) in users.iter().filter_map(|entry| Some((entry, passwords.get(entry.0)?))) {
         let existing = server.accounts.get(account);
         check(account, user, existing, server)?;
@@ -50,24 +59,21 @@ pub(super) fn plan_all(
         for (database, privileges) in recorded.iter().flat_map(|record| &record.grants) {
             let is_declared = |privilege: &str| is_granted_by(&user.grants, database, privilege, server);
             let removed = privileges.iter().filter(|one| has(database, one) && !is_declared(one));
-            statements.extend(change_privileges(
-                ["REVOKE", "FROM"],
-                removed,
-                database,
-                account,
-                server,
-            ));
+            add_grantee(&mut revokes, removed, database, account, server);
         }
-        let grants = Vec::from_iter(user.grants.clone());
-        statements.extend(match existing {
-            None => Some(create(account, password, grants)),
-            Some(existing) => alter(account, existing, password, Some(grants), declaration, server),
+        let declared = Vec::from_iter(user.grants.clone());
+        alterations.extend(match existing {
+            None => Some(create(account, password, declared)),
+            Some(existing) => alter(account, existing, password, Some(declared), declaration, server),
         });
         for (database, privileges) in &user.grants {
             let missing = privileges.iter().filter(|one| !has(database, one));
-            statements.extend(change_privileges(["GRANT", "TO"], missing, database, account, server));
+            add_grantee(&mut grants, missing, database, account, server);
         }
     }
+    statements.extend(change_privileges(["REVOKE", "FROM"], &revokes));
+    statements.extend(alterations);
+    statements.extend(change_privileges(["GRANT", "TO"], &grants));
     for (account, existing) in server
         .accounts
         .iter()
@@ -203,24 +209,57 @@ fn alter(
     })
 }
 
-fn change_privileges<'a>(
-    [verb, preposition]: [&str; 2],
+fn add_grantee<'a>(
+    grantees: &mut Grantees,
     privileges: impl Iterator<Item = &'a String>,
     database: &str,
     account: &Account,
     server: &ServerState,
-) -> Option<Statement> {
+) {
     let privileges = Vec::from_iter(privileges.map(String::as_str)).join(", ");
     let object = if database == GLOBAL {
         GLOBAL.to_owned()
     } else {
         identifier(&server.pattern(database))
     };
-    let text = format!("{verb} {privileges} ON {object}.* {preposition} {account}");
-    (!privileges.is_empty()).then(|| Statement {
-        place: text.clone(),
-        text,
+    if !privileges.is_empty() {
+        let accounts = grantees.entry(format!("{privileges} ON {object}.*")).or_default();
+        accounts.push(account.to_string());
+    }
+}
+
+/// Each statement is a commit that waits for a replica, so accounts with the same change share one.
+fn change_privileges([verb, preposition]: [&str; 2], grantees: &Grantees) -> impl Iterator<Item = Statement> {
+    grantees.iter().flat_map(move |(privileges, accounts)| {
+        accounts.chunks(ACCOUNTS_PER_STATEMENT).map(move |accounts| {
+            let text = format!("{verb} {privileges} {preposition} {}", accounts.join(", "));
+            Statement {
+                place: text.clone(),
+                text,
+            }
+        })
     })
+}
+
+/// The proxy closes a session in a failover if it cannot read a view that the session has used.
+fn show_views_to_proxy(databases: &BTreeSet<String>, server: &ServerState) -> Vec<Statement> {
+    let role = Account::new(VIEWS_ROLE, "%");
+    let Some(existing) = server.accounts.get(&role) else {
+        return Vec::new();
+    };
+    let missing = databases
+        .iter()
+        .filter(|name| !existing.grants.contains_key(&server.pattern(name)));
+    // The chart creates the role without binary logging, so a replica or a standby may lack it.
+    let mut create = Some(format!("CREATE ROLE IF NOT EXISTS {role}; "));
+    Vec::from_iter(missing.map(|name| Statement {
+        place: format!("let the proxy read the views of {name}"),
+        text: format!(
+            "{}GRANT SELECT, SHOW VIEW ON {}.* TO {role}",
+            create.take().unwrap_or_default(),
+            identifier(&server.pattern(name))
+        ),
+    }))
 }
 
 fn attribute(record: &Record) -> String {

@@ -42,8 +42,6 @@ pub(super) struct ServerState {
     pub(super) databases: BTreeSet<String>,
     pub(super) accounts: BTreeMap<Account, ExistingAccount>,
     pub(super) known_privileges: BTreeSet<String>,
-    /// Whether a commit would wait for a replica to connect.
-    pub(super) lacks_acknowledgers: bool,
 }
 
 impl ServerState {
@@ -54,21 +52,11 @@ impl ServerState {
              SELECT user, host, authentication_string <> '' AS has_password, user_attributes->>'$.metadata.{RECORD_KEY}' AS record FROM mysql.user; \
              SELECT grantee, '*' AS name, privilege_type FROM information_schema.user_privileges WHERE privilege_type <> 'USAGE'; \
              SELECT grantee, table_schema AS name, privilege_type FROM information_schema.schema_privileges; \
-             SHOW PRIVILEGES; \
-             SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'; \
-             SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_count'"
+             SHOW PRIVILEGES"
         );
         let mut tables = session.query(&query).await?.into_iter();
-        let [
-            settings,
-            databases,
-            users,
-            global,
-            on_databases,
-            privileges,
-            status,
-            count,
-        ] = std::array::from_fn(|_| tables.next().unwrap_or_default());
+        let [settings, databases, users, global, on_databases, privileges] =
+            std::array::from_fn(|_| tables.next().unwrap_or_default());
         let mut grants = BTreeMap::<&str, Grants>::new();
         for row in global.iter().chain(&on_databases) {
             let of_account = grants.entry(text(row, "grantee")).or_default();
@@ -87,17 +75,6 @@ impl ServerState {
             (account, existing)
         });
         let setting = |column| settings.first().map(|row| text(row, column)).unwrap_or_default();
-        // The plugins before 8.0.26 say "master" and "slave".
-        let semi_sync = |endings: [&str; 2]| {
-            let mut rows = status.iter().chain(&count);
-            let row = rows.find(|row| {
-                endings
-                    .iter()
-                    .any(|ending| text(row, "variable_name").ends_with(ending))
-            });
-            row.map(|row| text(row, "value")).unwrap_or_default()
-        };
-        let number = |endings| semi_sync(endings).parse::<u64>().unwrap_or_default();
         Ok(Self {
             now: setting("now").parse().unwrap_or_default(),
             has_lowercase_names: setting("lowercase") == "1",
@@ -108,8 +85,6 @@ impl ServerState {
                 .iter()
                 .map(|row| text(row, "privilege").to_ascii_uppercase())
                 .collect(),
-            lacks_acknowledgers: semi_sync(["source_status", "master_status"]) == "ON"
-                && number(["source_clients", "master_clients"]) < number(["replica_count", "slave_count"]),
         })
     }
 

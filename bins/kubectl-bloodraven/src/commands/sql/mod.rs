@@ -12,7 +12,6 @@ use crate::output::exit::{self, report_error};
 
 /// `sql`.
 #[derive(Debug, Args)]
-#[command(mut_group("login", |login| login.required(true)))]
 pub(crate) struct Sql {
     /// A file of SQL statements, or a directory whose files are applied in the order of their names. Repeat for more.
     #[arg(long, value_name = "PATH", required = true)]

@@ -83,7 +83,20 @@ async fn accounts_follow_their_declaration() -> TestResult {
         &json!([{ "database": "my_reports", "privileges": ["all"] }, { "database": "*", "privileges": ["PROCESS", "SHOW_ROUTINE"] }]),
     );
     let first = json!({ "databases": ["my_reports"], "users": [all] });
+    // As the chart does for the proxy, on a site that has restarted since.
+    as_root(&stack, IAD, &["SET sql_log_bin = 0", "CREATE ROLE bloodraven_views"]).await?;
     apply(&stack, &first, &[], 0).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    let of_proxy: Vec<String> = stack
+        .lab()
+        .mysql(PDX)
+        .await?
+        .query("SHOW GRANTS FOR bloodraven_views")
+        .await?;
+    assert!(
+        of_proxy.concat().contains(r"SELECT, SHOW VIEW ON `my\_reports`.*"),
+        "{of_proxy:?}"
+    );
     assert!(grants(&stack).await?.contains(r"ALL PRIVILEGES ON `my\_reports`.*"));
     assert_eq!(login_error(stack.service(), 0).await, None);
 

@@ -12,13 +12,14 @@ use super::clients::Clients;
 use super::testbed::{CONTROLLERS, Testbed};
 use crate::cluster::maintenance::{GROUP, pod};
 
-const SCENARIOS: [NodeScenario; 6] = [
+const SCENARIOS: [NodeScenario; 7] = [
     NodeScenario::Shutdown,
     NodeScenario::PowerLoss,
     NodeScenario::PartitionThenPowerLoss,
     NodeScenario::Transient,
     NodeScenario::SplitBrain,
     NodeScenario::Reinstall,
+    NodeScenario::Growth,
 ];
 /// Too short for a failover, and long enough for an asynchronous primary to acknowledge writes that no replica has.
 const PARTITION_TIME: Duration = Duration::from_secs(3);
@@ -46,6 +47,7 @@ pub(crate) fn run(bed: &Testbed<'_>, options: &NodeFaults) -> anyhow::Result<()>
             NodeScenario::Transient => disturb(bed, Duration::from_secs(u64::from(options.transient_minutes) * 60)),
             NodeScenario::SplitBrain => split_brain(bed),
             NodeScenario::Reinstall => reinstall(bed),
+            NodeScenario::Growth => grow(bed),
         };
         println!(
             "{scenario:?}: {}",
@@ -220,6 +222,40 @@ fn reinstall(bed: &Testbed<'_>) -> anyhow::Result<String> {
     bed.wait_until_settled()?;
     bed.switch_primary()?;
     check_lossless(clients)
+}
+
+/// Replaces the group with a new one, which has the default cooldown.
+fn grow(bed: &Testbed<'_>) -> anyhow::Result<String> {
+    bed.client.uninstall(GROUP)?;
+    let own = format!("--selector=app.kubernetes.io/instance={GROUP}");
+    bed.client
+        .kubectl(&["delete", "persistentvolumeclaims,secrets", &own])?;
+    let [writer, problems] = ["writer", "problems"].map(|name| format!("mysql-{GROUP}-{name}"));
+    bed.client
+        .kubectl(&["delete", "leases", "--ignore-not-found", &writer, &problems])?;
+    bed.install_group(1)?;
+    bed.group.wait_until_ready()?;
+    let ((site, node), clients) = (bed.primary()?, Clients::start(bed)?);
+    let identity = [
+        "get",
+        "pod",
+        &pod(&site),
+        "-o=jsonpath={.metadata.uid} {.status.containerStatuses[*].restartCount}",
+    ];
+    let before = bed.client.kubectl(&identity)?;
+    bed.install_group(3)?;
+    bed.wait_until_settled()?;
+    ensure!(
+        bed.client.kubectl(&identity)? == before,
+        "adding sites restarted the first one"
+    );
+    bed.cluster.power_off(node)?;
+    clients.wait_for_writes()?;
+    bed.wait_until_replaced(&site)?;
+    let found = check_lossless(clients)?;
+    bed.cluster.boot(node)?;
+    bed.wait_until_settled()?;
+    Ok(found)
 }
 
 fn check_lossless(clients: Clients<'_>) -> anyhow::Result<String> {

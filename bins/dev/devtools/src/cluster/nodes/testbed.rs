@@ -29,6 +29,7 @@ pub(crate) struct Testbed<'a> {
     pub(super) client: &'a Client,
     pub(super) group: Group<'a>,
     images: &'a Images,
+    own_values: &'a [&'a str],
 }
 
 impl<'a> Testbed<'a> {
@@ -37,7 +38,7 @@ impl<'a> Testbed<'a> {
         cluster: &'a Cluster,
         client: &'a Client,
         images: &'a Images,
-        own_values: &[&str],
+        own_values: &'a [&'a str],
     ) -> anyhow::Result<Self> {
         ensure!(
             cluster.nodes.len() == SITES.len(),
@@ -48,12 +49,12 @@ impl<'a> Testbed<'a> {
             client,
             group: Group(client),
             images,
+            own_values,
         };
         if bed.group.field("{.metadata.name}").is_ok() {
             return Ok(bed);
         }
-        let mut values = images.group_values(images.older_mysql.as_ref());
-        for (index, [name, node, runs]) in SITES.iter().enumerate() {
+        for [name, node, runs] in SITES {
             client.kubectl(&[
                 "label",
                 "--overwrite",
@@ -63,17 +64,29 @@ impl<'a> Testbed<'a> {
                 &format!("runs={runs}"),
                 "nats=yes",
             ])?;
-            let fields = [("name", name), ("nodeSelector.site", name)];
-            values.extend(fields.map(|(key, value)| format!("sites[{index}].{key}={value}")));
         }
-        let more = ["proxy.enabled=true", "proxy.nodeSelector.runs=proxies"];
-        values.extend(more.iter().chain(own_values).map(|value| (*value).to_owned()));
         bed.install_controllers()?;
-        client.install(GROUP, "mysql-group", &values)?;
+        bed.install_group(SITES.len())?;
         bed.wait_until_settled()?;
         bed.switch_primary()
             .context("a new group must not be in its cooldown")?;
         Ok(bed)
+    }
+
+    /// Installs or upgrades the group, with this many sites.
+    pub(super) fn install_group(&self, sites: usize) -> anyhow::Result<()> {
+        let mut values = self.images.group_values(self.images.older_mysql.as_ref());
+        for (index, [name, ..]) in SITES.iter().take(sites).enumerate() {
+            let fields = [
+                ("name", *name),
+                ("nodeSelector.site", name),
+                ("role", "PrimaryCandidate"),
+            ];
+            values.extend(fields.map(|(key, value)| format!("sites[{index}].{key}={value}")));
+        }
+        let more = ["proxy.enabled=true", "proxy.nodeSelector.runs=proxies"];
+        values.extend(more.iter().chain(self.own_values).map(|value| (*value).to_owned()));
+        self.client.install(GROUP, "mysql-group", &values)
     }
 
     pub(super) fn install_controllers(&self) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 mod accounts;
 mod pins;
 mod policy;
+mod rotation;
 mod sidecars;
 
 use bloodraven_stack::{Component, Stack};
