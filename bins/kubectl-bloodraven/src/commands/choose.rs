@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use bloodraven_failover::emergency::{are_peers_confirmed_stopped, chosen_site};
-use bloodraven_group::standby;
+use bloodraven_group::view::recorded;
+use bloodraven_group::{fitness, standby};
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, WAIVE_MIN_WAIT_COUNT};
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
@@ -18,6 +20,7 @@ use crate::cluster::last_site;
 use crate::cluster::queries::writable_sites;
 use crate::cluster::update::Attempt;
 use crate::output::exit;
+use crate::output::render::formatting::gtid_text;
 use crate::values::parse_group;
 
 /// How long to follow the failover, in addition to the lease that it waits for.
@@ -125,9 +128,9 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
     }
     let lone = last_site::describe_lone_primary(group, site);
     let loss = match run.wait_reason {
-        Some(EmergencyWaitReason::AckersSilent) if lone.is_some() => describe_loss(run, site),
+        Some(EmergencyWaitReason::AckersSilent) if lone.is_some() => describe_loss(group, run, site),
         Some(EmergencyWaitReason::AckersSilent) => {
-            let known = describe_loss(run, site);
+            let known = describe_loss(group, run, site);
             let detail = run.wait_detail.as_deref().unwrap_or("some sites are unreachable");
             let known = if known.is_empty() {
                 known
@@ -141,14 +144,14 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
             | EmergencyWaitReason::ConsentMissing
             | EmergencyWaitReason::RelayNotApplied
             | EmergencyWaitReason::InvalidGTID,
-        ) => describe_loss(run, site),
+        ) => describe_loss(group, run, site),
         Some(EmergencyWaitReason::LeaseUnreachable) => {
             "any transactions that only the former primary has. Without a write Lease, confirm only if every \
              unreachable server is stopped or has its sidecar and guard"
                 .to_owned()
         }
         // The target is applying its relay log, which may take an hour.
-        None if run.phase == EmergencyPhase::DrainingRelay => describe_loss(run, site),
+        None if run.phase == EmergencyPhase::DrainingRelay => describe_loss(group, run, site),
         Some(reason) => bail!(
             "the emergency failover is waiting ({reason}), and choosing a site does not resolve that; see: {}",
             plugin!(group.key, "explain")
@@ -169,7 +172,7 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
 }
 
 /// Describes the transactions that only other sites have, and those that the chosen site is known to lack.
-fn describe_loss(run: &EmergencyFailover, chosen: &SiteName) -> String {
+fn describe_loss(group: &Group, run: &EmergencyFailover, chosen: &SiteName) -> String {
     let others = run.candidates.iter().filter(|other| other.name != *chosen);
     let stale = run
         .wait_detail
@@ -198,7 +201,7 @@ fn describe_loss(run: &EmergencyFailover, chosen: &SiteName) -> String {
                 candidate.detail.as_ref()?
             ))
         })
-        .chain(others.filter_map(describe_extra_transactions))
+        .chain(others.filter_map(|other| describe_extra_transactions(group, other)))
         .chain(ahead)
         .collect();
     // No reachable site has the transactions that a stale candidate lacks, so only the wait detail describes them.
@@ -208,9 +211,21 @@ fn describe_loss(run: &EmergencyFailover, chosen: &SiteName) -> String {
     }
 }
 
-fn describe_extra_transactions(site: &CandidateStatus) -> Option<String> {
-    let count = site.extra_transaction_count?;
-    let set = site.extra_gtid.as_ref().map(|set| format!(" ({set})"));
+/// Leaves out errant transactions. No choice loses them, because the lost primary did not have them either.
+fn describe_extra_transactions(group: &Group, site: &CandidateStatus) -> Option<String> {
+    let errant = fitness::status_of(group, &site.name).and_then(|status| recorded::divergent(status)?.ok());
+    let extra = site.extra_gtid.as_deref().and_then(|set| set.parse::<GtidSet>().ok());
+    let (count, set) = match errant.zip(extra) {
+        Some((errant, extra)) => {
+            let rest = extra.subtract(&errant);
+            (recorded::count_transactions(&rest), Some(rest.to_string()))
+        }
+        None => (site.extra_transaction_count?, site.extra_gtid.clone()),
+    };
+    if count == 0 {
+        return None;
+    }
+    let set = set.map(|set| format!(" ({})", gtid_text(&set)));
     Some(format!(
         "{count} that only {} has{}",
         site.name,
@@ -307,6 +322,24 @@ mod tests {
         assert_eq!(chosen.loss, "3 transactions that only iad has (a:1-3)");
         let unknown = validate_choice(&waiting_group("AckersSilent"), &"pdx".into()).unwrap();
         assert!(unknown.loss.contains("ord is unreachable"), "{}", unknown.loss);
+    }
+
+    /// Transactions that an earlier failover has lost do not count against a later choice.
+    #[test]
+    fn a_choice_does_not_count_an_earlier_loss() {
+        let set = |range: &str| Some(format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{range}"));
+        let mut group = waiting_group("RelayNotApplied");
+        let former = &mut group.status.emergency.as_mut().unwrap().candidates[0];
+        (former.extra_gtid, former.extra_transaction_count) = (set("1-60"), Some(60));
+        let loss = |group: &Group| validate_choice(group, &"pdx".into()).unwrap().loss;
+        group.status.sites[0].divergent_gtid = set("1-57");
+        assert!(
+            loss(&group).starts_with("3 transactions that only iad has"),
+            "{}",
+            loss(&group)
+        );
+        group.status.sites[0].divergent_gtid = set("1-60");
+        assert_eq!(loss(&group), "no known transactions");
     }
 
     /// The transactions that a stale site lacks are reported even if no reachable site has them. report: B14

@@ -20,11 +20,12 @@ use bloodraven_types::group::{
     CACHE_READY_CONDITION, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, READY_CONDITION, SiteStatus,
 };
 use bloodraven_types::source::SourceState;
-use bloodraven_types::{Group, Phase, ProblemCode, SiteState, Timestamp};
+use bloodraven_types::{Group, Phase, ProblemCode, SiteState, Timestamp, plugin};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::overdue::describe_overdue_phase;
 use super::render::backup::{describe_replacement, describe_stale_archiver};
+use super::render::reasons::explain_emergency_wait;
 use super::render::staleness::{describe_absent, describe_ended_lease, describe_stale_status};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::queries::writable_sites;
@@ -138,6 +139,12 @@ fn failover_readiness(group: &Group, liveness: &Liveness, conditions: &[Conditio
         Some(found) if found.reason == reason::FAILOVER_IN_PROGRESS => {
             Level::Changing.explained("Pending", &found.message)
         }
+        // The condition follows a promotion a few seconds later.
+        Some(found) if found.reason == reason::NO_PRIMARY && writable_sites(group).len() == 1 => Level::Changing
+            .explained(
+                "Pending",
+                "a site accepts writes again, and the group has not been evaluated since",
+            ),
         Some(found) if found.reason == reason::ONE_SITE => Level::Neutral.explained("None", &found.message),
         Some(found) if found.status != "True" => not_ready(found.message.clone()),
         Some(found) => describe_ended_lease(group, liveness, now)
@@ -179,7 +186,10 @@ fn health(group: &Group, liveness: &Liveness, conditions: &[Condition], now: Tim
         };
     }
     if let Some(run) = group.status.emergency.as_deref().filter(|run| run.is_live()) {
-        let waiting = run.wait_reason.map(|reason| format!("waiting: {reason}"));
+        let waiting = run.wait_reason.map(|reason| {
+            let (why, explain) = (explain_emergency_wait(reason).why, plugin!(group.key, "explain"));
+            format!("waiting: {reason}: {why}; for the next step, run: {explain}")
+        });
         let detail = waiting.or(overdue).unwrap_or_else(|| run.message.clone());
         return Level::Critical.explained("Emergency failover", detail);
     }

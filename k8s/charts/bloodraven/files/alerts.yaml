@@ -158,7 +158,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} has diverged, with {{ $value }} errant transaction{{ if ne $value 1.0 }}s{{ end }} that the primary does not have'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} has diverged, with {{ $value }} errant transaction{{ if ne $value 1.0 }}s{{ end }} that the primary does not have. It does not replicate until you reclone it'
           runbook_url: k8s/runbook.md#mysqlsitehasparted
       - alert: MysqlVolumeFillingUp
         # Needs the kubelet's metrics, and finds the volumes by the names that the mysql-group chart gives them.

@@ -1,6 +1,6 @@
 {{- /*
 Warns a user who deletes a group or the CRD. The policies only warn: they need no running controller and never
-block a deletion. They are cluster-scoped, so they are installed with the CRD. They require Kubernetes 1.30 or
+block a deletion, although the API server begins each warning with "Validation failed". They are cluster-scoped, so they are installed with the CRD. They require Kubernetes 1.30 or
 later.
 */ -}}
 {{- $name := "mysqlfailovergroups.shipstream.io" -}}
@@ -42,14 +42,14 @@ spec:
   validations:
     - expression: "false"
       {{- if eq $what "group" }}
-      message: a deleted group no longer fails over, and its writes stop once the primary's server or sidecar restarts
+      message: this is only a warning. A deleted group no longer fails over, and its writes stop once the primary's server or sidecar restarts
       messageExpression: >-
-        'group ' + oldObject.metadata.name + ' will no longer fail over, and its writes stop once the server or the sidecar of its primary restarts'
+        'this is only a warning, which an uninstall shows too: group ' + oldObject.metadata.name + ' will no longer fail over, and its writes stop once the server or the sidecar of its primary restarts'
         + (has(oldObject.spec.dns) && !has(oldObject.spec.dns.rfc2136) ? '; external-dns removes ' + oldObject.spec.dns.hostname : '')
         + '. No data is deleted. Apply the group again, or follow "Remove Bloodraven" in k8s/docs/existing-servers.md'
       {{- else }}
       message: >-
-        deleting the CRD deletes every MysqlFailoverGroup in the cluster. The groups no longer fail over, and the writes of each stop once the
+        this is only a warning: deleting the CRD deletes every MysqlFailoverGroup in the cluster. The groups no longer fail over, and the writes of each stop once the
         server or the sidecar of its primary restarts. No data is deleted. Install the CRD and apply the groups again, or remove Bloodraven from their servers:
         "Remove Bloodraven" in k8s/docs/existing-servers.md
       {{- end }}

@@ -268,7 +268,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, site: iad}
             exp_annotations:
-              summary: iad of shop/orders has diverged, with 7 errant transactions that the primary does not have
+              summary: iad of shop/orders has diverged, with 7 errant transactions that the primary does not have. It does not replicate until you reclone it
               runbook_url: k8s/runbook.md#mysqlsitehasparted
       - eval_time: 10m
         alertname: MysqlSiteUnfit

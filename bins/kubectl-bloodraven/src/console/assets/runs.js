@@ -26,7 +26,7 @@ function runSection({ run, badge: outcome, started, notes }, index) {
   const loss = run.lostTransactionCount > 0 ? badge({ level: "critical", label: run.loss }, "plain") : run.loss;
   return h("details.run", { key: run.runID, open: index === 0 },
     h("summary", {},
-      h("span.move", {}, h("b", {}, run.kind), ` ${run.sourceSite ?? ""} → ${run.targetSite ?? "?"}`),
+      h("span.move", {}, h("b", {}, run.kind), describeMove(run)),
       h("span.outcome", {}, badge(outcome)),
       figure("Write outage", outageText(run)),
       figure("Data loss", loss),
@@ -69,4 +69,9 @@ function waterfall(run) {
     h("div.step.axis", { "aria-hidden": "true" }, h("span.track", {}, ticks.map((tick) => h("span", {}, ms(tick))))),
     spans.map((span) => row("div.step", span.phase, span.description, bar(span), ms(span.length))),
     outage && row("div.step.outage", "Write outage", run.kind === "Emergency" && run.detectionMilliseconds == null && "after the loss was detected", outagePlace, outageText(run)));
+}
+
+/** An emergency failover may end with the same primary. */
+function describeMove({ sourceSite, targetSite }) {
+  return sourceSite && sourceSite === targetSite ? ` ${sourceSite} came back` : ` ${sourceSite ?? ""} → ${targetSite ?? "?"}`;
 }

@@ -7,7 +7,7 @@ use bloodraven_types::{EmergencyFailover, Group, PlannedFailover, Timestamp};
 
 use super::caches::cache_problem;
 use super::columns::fields;
-use super::emergency::loss_rows;
+use super::emergency::{describe_move, loss_rows};
 use super::formatting::{duration_between, list, or_placeholder, outage_row};
 use super::list::latest_emergency;
 use super::waterfall::{Waterfall, history};
@@ -46,27 +46,30 @@ pub(super) fn header_rows(group: &Group) -> impl Iterator<Item = (&'static str, 
 
 /// Summarises the latest run, and lists the one before it.
 pub(super) fn latest_runs(group: &Group, now: Timestamp) -> String {
-    let (kind, source, target, rows) = match (latest_emergency(group), group.run()) {
+    let (title, rows) = match (latest_emergency(group), group.run()) {
+        (Some(run), _) if run.source_site.is_some() && run.source_site == run.target_site => (
+            format!(
+                "Recovery without a failover: {} came back as the primary",
+                or_placeholder(run.source_site.as_ref())
+            ),
+            emergency_rows(group, run, now),
+        ),
         (Some(run), _) => (
-            "Emergency",
-            &run.source_site,
-            run.target_site.as_ref(),
+            format!("Emergency failover {}", describe_move(run)),
             emergency_rows(group, run, now),
         ),
         (None, Some(run)) => (
-            "Planned",
-            &run.source_site,
-            Some(&run.target_site),
+            format!(
+                "Planned failover {} ─► {}",
+                or_placeholder(run.source_site.as_ref()),
+                run.target_site
+            ),
             planned_rows(group, run, now),
         ),
         (None, None) => return String::new(),
     };
-    let (source, target) = (or_placeholder(source.as_ref()), or_placeholder(target));
     let history = history(group, HISTORY_ROWS, now);
-    format!(
-        "\n{kind} failover {source} ─► {target} (details: -o wide)\n{}{history}",
-        fields(2, rows)
-    )
+    format!("\n{title} (details: -o wide)\n{}{history}", fields(2, rows))
 }
 
 fn planned_rows(group: &Group, run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)> {

@@ -1,6 +1,7 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
 use bloodraven_group::fitness::{self};
+use bloodraven_group::primary;
 use bloodraven_group::view::work;
 use bloodraven_health::status::spread;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
@@ -11,9 +12,10 @@ use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
 use super::durability::describe_durability;
 use super::emergency::emergency;
-use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
+use super::formatting::{PLACEHOLDER, ago, duration_between, gtid_text_with, list, or_placeholder};
 use super::keys::key_rows;
 use super::operations::operations;
+use super::reasons::{explain_deferral, explain_wait};
 use super::recovery::recovery;
 use super::staleness::describe_stale_status;
 use super::timeline::timeline;
@@ -186,11 +188,12 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
             (Some(state), None) => state.to_string(),
             (None, _) => PLACEHOLDER.to_owned(),
         };
+        let writer = primary::last_known(group).and_then(|primary| fitness::status_of(group, primary)?.server_uuid);
         cells.extend([
             convergence,
             or_placeholder(status.divergent_transaction_count),
             or_placeholder(status.server_uuid),
-            or_placeholder(status.gtid_executed.as_ref().map(|set| set.replace(['\n', ' '], ""))),
+            or_placeholder(status.gtid_executed.as_deref().map(|set| gtid_text_with(set, writer))),
             or_placeholder(status.message.as_ref()),
         ]);
     }
@@ -261,12 +264,14 @@ fn wait_rows(run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String
             .map(|detail| format!(" ({detail})"))
             .unwrap_or_default();
         rows.push(("Waiting", format!("{reason}{detail}")));
+        rows.push(("Why", explain_wait(reason).why.to_owned()));
     }
     if let Some(reason) = admission.defer_reason {
         let retry = admission
             .retry_time
             .map(|time| format!(", next attempt in {}", duration_between(now.whole_seconds(), time)));
         rows.push(("Deferred", format!("{reason}{}", retry.unwrap_or_default())));
+        rows.push(("Why", explain_deferral(reason).why.to_owned()));
     }
     rows
 }

@@ -7,7 +7,8 @@ use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, Timestamp};
 
 use super::columns::fields;
-use super::formatting::{ago, duration_between, or_placeholder};
+use super::formatting::{ago, duration_between, gtid_text, or_placeholder};
+use super::reasons::explain_emergency_wait;
 use super::waterfall::Waterfall;
 
 /// Renders the emergency failover block. Empty if there has been none.
@@ -18,17 +19,14 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
     let mut rows = vec![
         ("Run", format!("{} (revision {})", run.run_id, run.revision)),
         ("Cause", cause(run)),
-        (
-            "From, to",
-            format!(
-                "{} ─► {}",
-                or_placeholder(run.source_site.as_ref()),
-                or_placeholder(run.target_site.as_ref())
-            ),
-        ),
+        ("From, to", describe_move(run)),
         ("Phase", run.phase.to_string()),
     ];
     rows.extend(wait_row(run, now));
+    rows.extend(
+        run.wait_reason
+            .map(|reason| ("Why", explain_emergency_wait(reason).why.to_owned())),
+    );
     let waterfall = Waterfall::find(group, run.run_id, now);
     let duration = |end| {
         waterfall
@@ -45,7 +43,7 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
     let outage = waterfall.as_ref().and_then(Waterfall::outage_row);
     rows.extend(outage.or_else(|| super::formatting::outage_row(run.write_outage)));
     if let Some(left_behind) = &run.left_behind {
-        rows.push(("Left behind", left_behind.clone()));
+        rows.push(("Left behind", gtid_text(left_behind)));
     }
     rows.extend(loss_rows(run, waterfall.as_ref()));
     if !run.phase.is_terminal() {
@@ -60,6 +58,32 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
         fields(2, rows),
         timeline.unwrap_or_default()
     )
+}
+
+/// The former and the new primary.
+pub(super) fn describe_move(run: &EmergencyFailover) -> String {
+    match (&run.source_site, &run.target_site) {
+        (Some(source), Some(target)) if source == target => format!("none: {source} came back, and stays the primary"),
+        (source, target) => format!(
+            "{} ─► {}",
+            or_placeholder(source.as_ref()),
+            or_placeholder(target.as_ref())
+        ),
+    }
+}
+
+/// Why the run cannot tell what was lost, and when that will be known.
+fn explain_unknown_loss(run: &EmergencyFailover) -> Option<String> {
+    let source = run.source_site.as_ref()?;
+    Some(if run.source_site == run.target_site {
+        format!(
+            "unknown: no other site has transactions that {source} lacks, but nothing proves that it kept its last commits"
+        )
+    } else {
+        format!(
+            "unknown: {source} may have commits that no replica has received; they are counted if it returns with its data"
+        )
+    })
 }
 
 /// Why the emergency failover began.
@@ -80,9 +104,10 @@ pub(super) fn loss_rows(run: &EmergencyFailover, waterfall: Option<&Waterfall>) 
         .filter(|_| unacknowledged.is_none())
         // The history also counts what was found when the former primary returned.
         .filter(|(count, _)| waterfall.is_none_or(|found| found.run.lost_transaction_count <= Some(*count)));
-    let known = known.map(|(count, set)| format!("at least {} ({set})", counted(count, "transaction")));
+    let known = known.map(|(count, set)| format!("at least {} ({})", counted(count, "transaction"), gtid_text(set)));
+    let unknown = || explain_unknown_loss(run).filter(|_| waterfall.is_some_and(Waterfall::has_unknown_loss));
     let rows = [
-        ("Lost", known.or_else(|| waterfall?.loss.clone())),
+        ("Lost", known.or_else(unknown).or_else(|| waterfall?.loss.clone())),
         ("Proof", waterfall.and_then(|waterfall| waterfall.proof.clone())),
         (
             "Unacknowledged",

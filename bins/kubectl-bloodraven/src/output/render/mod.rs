@@ -14,7 +14,7 @@ pub(crate) mod formatting;
 mod keys;
 mod list;
 mod operations;
-mod reasons;
+pub(super) mod reasons;
 mod recovery;
 mod report;
 mod run_history;

@@ -277,7 +277,7 @@ pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Expla
             "wait; each of its phases has a timeout",
         ),
         EmergencyWaitReason::ClaimHeld => explanation(
-            "another operation holds the claim",
+            "another operation, such as a rollout or a restore, has locked the group (the claim)",
             "wait for it to complete or expire; if its owner is gone, use kubectl bloodraven release",
         ),
         EmergencyWaitReason::CooldownActive => explanation(
@@ -301,8 +301,8 @@ pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Expla
             "repair one of the candidates",
         ),
         EmergencyWaitReason::ConsentMissing => explanation(
-            "a candidate's sidecar has not consented, so the old primary may still rely on that sidecar's promise",
-            "start the sidecar next to that candidate's mysqld and check that its endpoint is reachable",
+            "the old primary may still accept writes, until the sidecar of a replica confirms that it has stopped vouching for it",
+            "start the pod or the sidecar that Detail names, and check that the controllers can reach its port",
         ),
         EmergencyWaitReason::IncomparableCandidates => explanation(
             "every candidate lacks transactions or may have incomplete data, so any choice may lose writes",

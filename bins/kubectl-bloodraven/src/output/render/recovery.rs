@@ -6,7 +6,7 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, Timestamp, plugin};
 
-use super::formatting::{ago, or_placeholder};
+use super::formatting::{ago, gtid_text, or_placeholder};
 use super::report::Report;
 
 /// Renders a block for each site that is not replicating, and one for the latest reclone. Empty if there are none.
@@ -62,11 +62,16 @@ fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState
             let prefix = crate::cluster::reclone::gtid_prefix(set);
             (
                 format!(
-                    "the site has {count} that the primary does not have: {set}",
-                    count = counted(count, "errant transaction")
+                    "the site has {count} that the primary does not have: {}{tail}",
+                    gtid_text(set),
+                    count = counted(count, "errant transaction"),
+                    tail = site
+                        .divergent_tail
+                        .map_or_default(|tail| format!("; {}", tail.meaning()))
                 ),
                 format!(
-                    "save any data that you need from them, then run: {}",
+                    "save any data that you need from them ({}), then run: {}",
+                    plugin!(group.key, "errant", of),
                     plugin!(group.key, "reclone", of, "--gtid-prefix", prefix)
                 ),
             )

@@ -136,6 +136,11 @@ impl Waterfall {
         all.find(|found| found.run.run_id == run_id && !found.spans.is_empty())
     }
 
+    /// Whether a site was promoted, and neither a count nor a period limits the loss.
+    pub(super) const fn has_unknown_loss(&self) -> bool {
+        self.loss.is_some() && self.run.lost_transaction_count.is_none() && self.run.loss_window_seconds.is_none()
+    }
+
     pub(super) fn duration(&self) -> String {
         format!("{} ms", self.total)
     }

@@ -208,3 +208,16 @@ fn an_overdue_phase_names_its_controller() {
             .starts_with("Promoting has lasted 7s; check that bloodraven-promoter ")
     );
 }
+
+/// A site that accepts writes is not contradicted by a condition from before its promotion.
+#[test]
+fn a_new_primary_has_one_verdict() {
+    let group = Fixture::healthy()
+        .with_readiness("False", "NoPrimary", "no primary")
+        .group();
+    let shown = verdict(&group, &Liveness::default(), now());
+    assert_eq!(
+        (shown.health.label.as_str(), shown.failover.label.as_str()),
+        ("Healthy", "Pending")
+    );
+}

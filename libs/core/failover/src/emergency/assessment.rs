@@ -337,7 +337,7 @@ fn check_consent(consent: &Consent, stopped: bool, detail: &mut Option<String>) 
     match consent {
         Consent::Given { promise_left } if !stopped && !promise_left.get().is_zero() => {
             *detail = Some(format!(
-                "its last failsafe promise to the former primary expires in {promise_left}"
+                "its sidecar has allowed the former primary to accept writes for another {promise_left}"
             ));
             Some(Unpromotable::PromiseRunning)
         }

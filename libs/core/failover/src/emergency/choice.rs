@@ -350,11 +350,22 @@ fn describe_obstacle(assessment: &Assessment<'_>) -> String {
 /// Why a site cannot be promoted, for people. `Unpromotable` cannot grow while an earlier release has to read it, so two of
 /// its values also stand for a site's problems. Their names would then mislead.
 pub fn describe_unpromotable(reason: Unpromotable, detail: Option<&str>) -> String {
-    match detail {
-        Some(detail) if [Unpromotable::Recloning, Unpromotable::Role].contains(&reason) => detail.to_owned(),
-        Some(detail) => format!("{reason}: {detail}"),
-        None => reason.to_string(),
-    }
+    let meaning = match reason {
+        Unpromotable::Role | Unpromotable::Recloning if let Some(detail) = detail => return detail.to_owned(),
+        Unpromotable::Role => "is not a PrimaryCandidate",
+        Unpromotable::Recloning => "is being recloned",
+        Unpromotable::Silent => "does not respond",
+        Unpromotable::Writable => "accepts writes",
+        Unpromotable::ConsentMissing => "has not confirmed the end of the old primary's write lease",
+        Unpromotable::PromiseRunning => "must wait for the old primary to stop",
+        Unpromotable::InvalidGTID => "has a GTID set that cannot be parsed",
+        Unpromotable::RelayNotApplied => "cannot apply its relay log",
+        Unpromotable::LessPreferred => "has fewer transactions or a lower priority than the chosen site",
+    };
+    format!(
+        "{meaning} ({reason}){}",
+        detail.map_or_default(|detail| format!(": {detail}"))
+    )
 }
 
 /// Lists every site that responded, with the exact transactions that no other site has (report B11).

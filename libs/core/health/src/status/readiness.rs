@@ -69,7 +69,7 @@ pub fn not_ready(reason: &'static str, message: impl Into<String>) -> ConditionS
 pub fn without_primary() -> ConditionState {
     not_ready(
         reason::NO_PRIMARY,
-        "the group does not have exactly one primary that responds",
+        "a failover needs a primary to replace, and no single site accepts writes",
     )
 }
 
@@ -99,9 +99,25 @@ pub fn is_failing_over(group: &Group) -> bool {
             .is_some_and(EmergencyFailover::is_live)
 }
 
-/// The state that replaces a true condition which the rest of the status contradicts.
+/// The state that replaces a condition which the rest of the status contradicts. An obstacle is a forecast for a primary that still
+/// runs, so it ends with that primary, unless it does not depend on one.
 pub(super) fn withdrawal(group: &Group) -> Option<ConditionState> {
-    if !is_recorded_ready(group) {
+    const WITHOUT_FORECAST: [&str; 7] = [
+        reason::CONTROLLER_ABSENT,
+        reason::BUS_UNAVAILABLE,
+        reason::WRITE_LEASE_DISABLED,
+        reason::NO_PRIMARY,
+        reason::FAILOVER_IN_PROGRESS,
+        reason::ONE_SITE,
+        reason::STANDBY,
+    ];
+    let recorded = group.condition(FAILOVER_READY_CONDITION)?;
+    let is_lost = group
+        .status
+        .emergency
+        .as_deref()
+        .is_some_and(EmergencyFailover::is_live);
+    if !is_true(recorded) && (!is_lost || WITHOUT_FORECAST.contains(&recorded.reason.as_str())) {
         None
     } else if is_failing_over(group) {
         let message = "a failover has begun; the group is evaluated again after it";

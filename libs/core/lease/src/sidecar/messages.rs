@@ -56,10 +56,10 @@ pub enum ServerProbeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DryRunError {
     /// The state directory is not writable. Contains the operating system's message.
-    #[error("cannot persist promises: {0}")]
+    #[error("the sidecar cannot write to its state directory: {0}")]
     Disk(String),
     /// The API server did not accept the write. Contains the client's message.
-    #[error("the lease cannot be written: {0}")]
+    #[error("the sidecar cannot write the group's Lease: {0}")]
     Lease(String),
 }
 

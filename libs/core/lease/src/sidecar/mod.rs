@@ -202,7 +202,8 @@ impl Sidecar {
         }
         let mut problems = self.test.problems(self.holder.as_ref(), now);
         if self.in_flight.rehearsal && now.since(self.next_rehearsal) > DRY_RUN_TIMEOUT {
-            problems.push("the disk that stores promises, or the API server, is not responding".to_owned());
+            problems
+                .push("the disk with the sidecar's state directory, or the API server, is not responding".to_owned());
         }
         problems.extend(self.guard.problem(now));
         problems

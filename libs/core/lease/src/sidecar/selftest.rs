@@ -33,18 +33,22 @@ impl SelfTest {
     pub(super) fn problems(&self, holder: Option<&Holder>, now: MonotonicTime) -> Vec<String> {
         let mut problems = Vec::new();
         let Some(holder) = holder else {
-            problems.push("the group has not been read yet".to_owned());
+            problems.push(
+                "the sidecar has not read its group from the API server yet; if this lasts, check its log".to_owned(),
+            );
             return problems;
         };
         match &self.dry_run_result {
-            None => problems.push("the dry-run write of the lease has not completed yet".to_owned()),
+            None => problems.push(
+                "the sidecar is still checking that it may write to the API server; wait a few seconds".to_owned(),
+            ),
             Some(Err(error)) => problems.push(error.to_string()),
             Some(Ok(())) => {}
         }
         match &self.missing_privileges {
-            None => problems.push("the account's privileges are not known yet".to_owned()),
+            None => problems.push("the sidecar has not checked its MySQL privileges yet".to_owned()),
             Some(missing) if !missing.is_empty() => {
-                problems.push(format!("the account lacks {}", missing.join(" and ")));
+                problems.push(format!("the sidecar's MySQL account lacks {}", missing.join(" and ")));
             }
             Some(_) => {}
         }
@@ -55,7 +59,7 @@ impl SelfTest {
         }
         if let Some(since) = holder.requests_failing_since() {
             problems.push(format!(
-                "no news of the lease: requests have been failing for {:?}",
+                "the sidecar's requests to the API server have been failing for {:?}",
                 now.since(since)
             ));
         }
@@ -72,7 +76,7 @@ impl SelfTest {
             (ServerState::ReadOnly { .. } | ServerState::Writable { .. }, GuardTimeout::Seconds(_))
                 if !self.guard_held =>
             {
-                problems.push("the guard's lock is not held".to_owned());
+                problems.push("the sidecar has no session that holds the guard's lock, so the server would take it for dead and stop accepting writes".to_owned());
             }
             (
                 ServerState::ReadOnly { .. } | ServerState::Writable { .. },

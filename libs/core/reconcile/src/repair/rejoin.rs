@@ -106,9 +106,10 @@ pub fn recovery_event(
             }
             let count = now.divergent_transaction_count.unwrap_or_default();
             let message = format!(
-                "site \"{}\" has {count} that primary \"{primary}\" lacks ({tail}): {set}; the site is \
-                 left unchanged until it is recloned",
+                "site \"{}\" has {count} that primary \"{primary}\" lacks: {set}; {} ({tail}). The site is \
+                 left unchanged: save what you need from them, and then reclone it",
                 now.name,
+                tail.meaning(),
                 count = counted(count, "transaction")
             );
             Some((EventReason::DataLossDetected, message))

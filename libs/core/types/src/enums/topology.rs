@@ -130,6 +130,14 @@ pub enum DivergentTail {
 }
 
 impl DivergentTail {
+    /// What the value means for the errant transactions.
+    pub const fn meaning(self) -> &'static str {
+        match self {
+            Self::NeverAcknowledged => "no client saw them commit",
+            Self::AcknowledgedPossible => "clients may have seen them commit",
+        }
+    }
+
     /// The value used in the API.
     pub const fn as_str(self) -> &'static str {
         match self {

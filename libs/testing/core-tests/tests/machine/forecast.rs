@@ -228,18 +228,24 @@ fn brief_obstacles_are_not_written() {
     assert_eq!((0..25).filter(is_written).collect::<Vec<_>>(), [0, 10, 20]);
 }
 
-/// A run's own write withdraws the condition, and the topology manager writes nothing until the run has ended.
+/// A run's own write withdraws the forecast for the lost primary, good or bad, and the topology manager writes nothing until the run
+/// has ended.
 #[test]
 fn a_failover_withdraws_the_condition() {
     let ready = Scene::new(Durability::Async).forecast();
-    let mut group = EmergencyFixture::at_phase(EmergencyPhase::Publishing).group;
-    group.status = readiness::with_condition(&group, ready.clone(), at(0));
-    group.status.conditions = summary::conditions(&group, at(1));
-    assert_eq!(
-        group.condition(FAILOVER_READY_CONDITION).unwrap().reason,
-        "FailoverInProgress"
-    );
-    assert!(!Debounce::default().is_due(&group, &ready, Duration::ZERO));
+    for forecast in [
+        ready,
+        readiness::not_ready("AckersSilent", "if iad died now, nothing would replace it"),
+    ] {
+        let mut group = EmergencyFixture::at_phase(EmergencyPhase::Publishing).group;
+        group.status = readiness::with_condition(&group, forecast.clone(), at(0));
+        group.status.conditions = summary::conditions(&group, at(1));
+        assert_eq!(
+            group.condition(FAILOVER_READY_CONDITION).unwrap().reason,
+            "FailoverInProgress"
+        );
+        assert!(!Debounce::default().is_due(&group, &forecast, Duration::ZERO));
+    }
 }
 
 /// An obstacle is stated as a consequence of the primary's death, and never blames the primary, which is running.

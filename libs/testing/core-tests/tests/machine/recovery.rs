@@ -140,7 +140,8 @@ fn a_recovery_is_reported_once() {
         let (reason, message) = event_for(before, &diverged("a:1-3")).unwrap();
         assert_eq!(reason, EventReason::DataLossDetected);
         assert!(
-            message.contains("3 transactions") && message.contains("never-acknowledged): a:1-3"),
+            message.contains("3 transactions")
+                && message.contains("a:1-3; no client saw them commit (never-acknowledged)"),
             "{message}"
         );
     }

@@ -11,7 +11,7 @@ use bloodraven_types::text::{counted, escape_controls};
 use bloodraven_types::{Group, Timestamp, plugin};
 
 use super::columns::{fields, table};
-use super::formatting::{age, ago, or_placeholder};
+use super::formatting::{age, ago, gtid_text, or_placeholder};
 use super::report::Report;
 
 pub(crate) const CHECK_ARCHIVER: &str = "check the group's archiver pod and its log";
@@ -133,7 +133,7 @@ pub(crate) fn restore_plan(group: &Group, dry_run: &Operation, plan: &RestorePla
         ("Timeline", plan.timeline.to_string()),
         ("Base backup", format!("{} ({})", plan.backup, size(plan.data_bytes))),
         ("Replays", counted(plan.replayed_transaction_count, "transaction")),
-        ("GTID set", plan.gtid_set.clone()),
+        ("GTID set", gtid_text(&plan.gtid_set)),
     ];
     rows.extend(effect_rows(&request, plan));
     rows.extend(dry_run.warnings.iter().map(|warning| ("Warning", warning.clone())));
@@ -153,7 +153,7 @@ pub(crate) fn restore_plan(group: &Group, dry_run: &Operation, plan: &RestorePla
     let cells = |listed: &NotableTransaction| {
         let effect = if listed.restored {
             "restored"
-        } else if !request.tables.is_empty() {
+        } else if !request.tables.is_empty() || !request.search.is_empty() {
             "left out"
         } else {
             "discarded"
@@ -189,14 +189,22 @@ fn effect_rows(request: &RestoreRequest, plan: &RestorePlan) -> Rows {
             ("Discards", "nothing; writes continue".to_owned()),
         ];
     }
+    if !request.search.is_empty() {
+        return vec![(
+            "Discards",
+            "nothing; this is a search, and its command below only loads tables".to_owned(),
+        )];
+    }
+    let later = "every write from now until the restore begins";
     let discarded = match plan.discarded_transaction_count {
-        0 => "nothing so far".to_owned(),
-        count => format!("{} ({})", counted(count, "transaction"), plan.discarded_gtid),
+        0 => later.to_owned(),
+        count => format!(
+            "{} ({}), and {later}",
+            counted(count, "transaction"),
+            gtid_text(&plan.discarded_gtid)
+        ),
     };
-    let mut rows = vec![(
-        "Discards",
-        format!("{discarded}, and all writes until the sites are fenced"),
-    )];
+    let mut rows = vec![("Discards", discarded)];
     if !plan.account_changes.is_empty() {
         let rule = if request.restore_accounts == Some(true) {
             "whatever these later statements have removed comes back"

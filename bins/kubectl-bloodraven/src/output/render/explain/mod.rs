@@ -21,7 +21,7 @@ use bloodraven_types::runbook::Section;
 use bloodraven_types::{EmergencyFailover, Group, ProblemCode, SiteState, Timestamp, plugin};
 
 use super::emergency::{cause, loss_rows};
-use super::formatting::{ago, duration_between};
+use super::formatting::{ago, duration_between, gtid_text};
 use super::list::latest_emergency;
 use super::reasons::{
     Explanation, explain_deferral, explain_emergency_phase, explain_emergency_wait, explain_phase, explain_reason,
@@ -411,14 +411,22 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
         cause(run)
     );
     if let (Some(result), Some(target)) = (&run.result, &run.target_site) {
-        let state = format!("{lost}; {target} was promoted {}", ago(result.completion_time, now));
+        let outcome = if run.source_site == run.target_site {
+            "came back as the primary"
+        } else {
+            "was promoted"
+        };
+        let state = format!("{lost}; {target} {outcome} {}", ago(result.completion_time, now));
         let next = format!("find out why {source} was lost: {}", Section::FailedOver.link());
         let why = if run.source_site == run.target_site {
             "the same site was made writable again"
         } else {
             "the primary has changed"
         };
-        let left_behind = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
+        let left_behind = run
+            .left_behind
+            .as_ref()
+            .map(|set| format!("left behind: {}", gtid_text(set)));
         let losses = loss_rows(run, waterfall.as_ref()).into_iter();
         let losses: Vec<String> = losses
             .map(|(name, value)| format!("{}: {value}", name.to_lowercase()))

@@ -301,7 +301,7 @@ async fn request_consent<X: Sidecars>(
             promise_left: ConfigDuration::new(consented.promise_runs_for + consented.promise_runs_for / 20),
         },
         Ok(consented) => Consent::Missing {
-            detail: format!("its sidecar has only consented to epoch {}", consented.epoch),
+            detail: format!("its sidecar still knows only write lease number {}", consented.epoch),
         },
         Err(error) => Consent::Missing {
             detail: error.to_string(),

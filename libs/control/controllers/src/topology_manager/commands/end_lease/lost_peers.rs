@@ -47,16 +47,21 @@ impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
 /// Why no candidate has the consents that it needs.
 pub(super) fn describe_missing_consent(group: &Group, waiter: &Waiter) -> String {
     let Some(site) = successor_without_peers(group, waiter) else {
-        return "no candidate's sidecar has consented to the revocation of the write lease".to_owned();
+        return "no candidate's sidecar has confirmed the end of the old primary's write lease".to_owned();
     };
     let peers: Vec<&str> = waiter.peers().map(SiteName::as_str).collect();
     let former = &waiter.former_holder().site;
     let reason = if peers == [former.as_str()] {
         "without its lease, because its sidecar knows of no other site".to_owned()
     } else {
-        format!("on the promises of {}, which cannot be reached", peers.join(" and "))
+        format!(
+            "for as long as it can reach {}, which the controllers cannot",
+            peers.join(" and ")
+        )
     };
-    format!("the sidecar of \"{site}\" has consented, but \"{former}\" may still accept writes {reason}")
+    format!(
+        "the sidecar of \"{site}\" has confirmed the end of the write lease, but \"{former}\" may still accept writes {reason}"
+    )
 }
 
 /// A candidate that has consented, if the lease names other sites as peers and none of those has.
