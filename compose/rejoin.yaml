@@ -1,4 +1,4 @@
-# Lets a crashed primary be rewound instead of recloned; see k8s/docs/rejoin.md.
+# Lets a crashed primary be rewound instead of recloned; see k8s/docs/6-reference/repairs.md.
 #
 #     docker compose --file compose.yaml --file rejoin.yaml up --detach
 x-mysql: &mysql

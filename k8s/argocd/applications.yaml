@@ -1,4 +1,4 @@
-# Deploys both charts with Argo CD. A PreSync Job creates their passwords and certificates; see k8s/docs/install.md. Argo CD skips
+# Deploys both charts with Argo CD. A PreSync Job creates their passwords and certificates; see k8s/docs/2-set-up/install.md. Argo CD skips
 # Leases with a warning, which is harmless: the controllers create their own.
 apiVersion: argoproj.io/v1alpha1
 kind: Application

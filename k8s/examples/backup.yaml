@@ -1,4 +1,4 @@
-# Backups for the group of existing-servers.yaml; see k8s/docs/backup.md. Set the images, the bucket and the volume sizes,
+# Backups for the group of existing-servers.yaml; see k8s/docs/2-set-up/backup.md. Set the images, the bucket and the volume sizes,
 # create these Secrets, and apply this file in the group's namespace. Keep a copy of backup.key outside the cluster.
 #
 #   age-keygen --output backup.key
@@ -19,7 +19,7 @@ data:
   BLOODRAVEN_BACKUP__KEY_FILE: /etc/bloodraven/key
   BLOODRAVEN_MYSQL__PASSWORD_FILE: /etc/bloodraven/password
   BLOODRAVEN_MYSQL__REPLICATION_PASSWORD_FILE: /etc/bloodraven/replication-password
-  # Use the same settings as the controllers; see k8s/docs/security.md.
+  # Use the same settings as the controllers; see k8s/docs/6-reference/security.md.
   BLOODRAVEN_MYSQL__ALLOWED_HOSTS: "*.shop.svc"
   BLOODRAVEN_MYSQL__TLS__MODE: required
 ---

@@ -1,5 +1,5 @@
 # A group of existing MySQL servers, its disruption budget, and the permissions of its sidecars and controllers. See
-# k8s/docs/existing-servers.md.
+# k8s/docs/2-set-up/existing-servers.md.
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:

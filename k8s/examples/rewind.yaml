@@ -1,4 +1,4 @@
-# Lets a crashed primary be rewound instead of recloned. Apply it after the current sidecar.yaml, as k8s/docs/rejoin.md describes.
+# Lets a crashed primary be rewound instead of recloned. Apply it after the current sidecar.yaml, as k8s/docs/2-set-up/existing-servers.md describes.
 spec:
   template:
     spec:

@@ -2,7 +2,7 @@
 #
 #   kubectl patch statefulset mysql-orders-iad --patch-file k8s/examples/sidecar.yaml
 #
-# The patch restarts nothing. k8s/docs/existing-servers.md creates the objects that it refers to, and gives the order of
+# The patch restarts nothing. k8s/docs/2-set-up/existing-servers.md creates the objects that it refers to, and gives the order of
 # the restarts.
 spec:
   # `kubectl bloodraven rollout` restarts the pods, replicas first.

@@ -1,4 +1,4 @@
-# An example of the controllers' values for production; see k8s/docs/production.md. Helm does not read this file unless you pass it.
+# An example of the controllers' values for production; see k8s/docs/2-set-up/production.md. Helm does not read this file unless you pass it.
 
 image:
   repository: registry.example.com/bloodraven

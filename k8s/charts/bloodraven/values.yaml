@@ -12,13 +12,13 @@ image:
 imagePullSecrets: []
 
 # Leave runAsUser, runAsGroup and fsGroup out of all pods, for platforms that assign them, such as OpenShift. See
-# k8s/docs/security.md.
+# k8s/docs/6-reference/security.md.
 omitUserIds: false
 
 # Namespace of the groups to manage. Default: the release namespace.
 groupsNamespace: null
 # Manage groups in all namespaces, using ClusterRoles instead of Roles. The controllers can then patch any pod and
-# change any Lease in the cluster: see k8s/docs/security.md.
+# change any Lease in the cluster: see k8s/docs/6-reference/security.md.
 allNamespaces: null
 
 crds:

@@ -1,4 +1,4 @@
-# An example of a group's values for production; see k8s/docs/production.md. Helm does not read this file unless you pass it.
+# An example of a group's values for production; see k8s/docs/2-set-up/production.md. Helm does not read this file unless you pass it.
 
 sites:
   - {name: iad, role: PrimaryCandidate, nodeSelector: {topology.kubernetes.io/zone: us-east-1a}}

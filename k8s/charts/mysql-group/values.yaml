@@ -13,7 +13,7 @@ group: ""
 #   resources: replaces mysql.resources.
 #   lbIP: the DNS record's address while the site is primary.
 #   taintNodeSelector: the labels of the nodes that applications must leave while the site is not primary. Needs
-#     nodeTaints=true in the bloodraven chart; see k8s/docs/routing.md.
+#     nodeTaints=true in the bloodraven chart; see k8s/docs/3-applications/connecting.md.
 sites:
   - name: iad
   - name: pdx
@@ -22,17 +22,17 @@ sites:
 # The initial primary. Default: the first PrimaryCandidate. Ignored after the first failover.
 firstPrimary: ""
 
-# Further fields of the MysqlFailoverGroup's spec; see k8s/docs/spec.md. By default no automatic failover loses a write.
+# Further fields of the MysqlFailoverGroup's spec; see k8s/docs/6-reference/spec.md. By default no automatic failover loses a write.
 # An upgrade keeps the installed durability, semiSync.waitCount, semiSync.minWaitCount, replication.rejoin and
 # replication.maxDataLossSeconds if they are omitted here, and prints the command that resets each.
-# `source: {host: …}` makes the group a standby; its Secret is mysql-<group>-source by default. See k8s/docs/migration.md.
+# `source: {host: …}` makes the group a standby; its Secret is mysql-<group>-source by default. See k8s/docs/2-set-up/migration.md.
 spec: {}
 
 # What the group does not share with the controllers' other groups: true, false or auto. auto keeps the setting of an
 # installed group, and is true for a new one.
 isolation:
   # Its own passwords for the controllers' and the replication account, in mysql-<group>-controllers. An installed
-  # group starts with copies of the shared ones; rotate them as k8s/docs/security.md describes.
+  # group starts with copies of the shared ones; rotate them as k8s/docs/2-set-up/security.md describes.
   accounts: auto
   # Its own CA, so that installing it needs no Secret of the bloodraven release. Needs accounts. Cannot be changed later.
   certificates: auto
@@ -70,7 +70,7 @@ mysql:
   # Added to the containers of mysqld and of its initialization. The backup Jobs get TZ too.
   extraEnv: []
   extraVolumeMounts: []
-  # The buffer pool, the redo log and max_connections follow the memory limit, unless you set them; see k8s/docs/settings.md. In
+  # The buffer pool, the redo log and max_connections follow the memory limit, unless you set them; see k8s/docs/4-operate/settings.md. In
   # production, request as much as the limit, so that a node under memory pressure does not evict the server.
   resources:
     requests:
@@ -79,7 +79,7 @@ mysql:
     limits:
       memory: 2Gi
   storage:
-    # A larger size expands the volumes, if their StorageClass allows that; see k8s/docs/volumes.md.
+    # A larger size expands the volumes, if their StorageClass allows that; see k8s/docs/5-troubleshooting/full-disk.md.
     size: 10Gi
     # With a maximum, such as 100Gi, the volumes also grow before they fill.
     maxSize: null
@@ -92,7 +92,7 @@ mysql:
 
 encryption:
   # A Secret with the entries key-1, key-2 and so on. The newest encrypts tables and the redo, undo and binary logs. Keep a copy
-  # outside the cluster. This cannot be turned off again; see k8s/docs/encryption.md.
+  # outside the cluster. This cannot be turned off again; see k8s/docs/2-set-up/encryption.md.
   keySecret: ""
 
 # The passwords of the servers' local accounts and of the application account, and further databases and accounts.
@@ -106,7 +106,7 @@ accounts:
   resetPasswords: false
   # The databases to create, such as [reports]. None is ever dropped.
   databases: []
-  # The accounts to create. A removed grant is revoked, and a removed account is locked; see k8s/docs/accounts.md.
+  # The accounts to create. A removed grant is revoked, and a removed account is locked; see k8s/docs/3-applications/accounts.md.
   #   - name: reporter
   #     passwordSecret: orders-reporter
   #     grants:
@@ -132,7 +132,7 @@ sidecar:
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
-  # Any sidecar configuration key except passwords; see k8s/docs/configuration.md.
+  # Any sidecar configuration key except passwords; see k8s/docs/6-reference/configuration.md.
   settings: {}
   resources:
     requests:
@@ -143,7 +143,7 @@ sidecar:
 imagePullSecrets: []
 
 # Leave runAsUser, runAsGroup and fsGroup out of all pods, for platforms that assign them, such as OpenShift. See
-# k8s/docs/security.md.
+# k8s/docs/6-reference/security.md.
 omitUserIds: false
 
 certificates:
@@ -189,7 +189,7 @@ cache:
     limits:
       memory: 512Mi
   storage:
-    # A larger size expands the volumes; see k8s/docs/volumes.md.
+    # A larger size expands the volumes; see k8s/docs/5-troubleshooting/full-disk.md.
     size: 1Gi
     className: ""
   # Like the top-level values of the same names, for the caches' pods.
@@ -202,12 +202,12 @@ cache:
   podAnnotations: {}
 
 # An optional proxy behind the Service mysql-<group>-proxy. Its clients get no errors in a planned failover; see
-# k8s/docs/proxy.md. It uses sidecar.image. In an existing group, run `kubectl bloodraven rollout` after enabling it,
+# k8s/docs/3-applications/proxy.md. It uses sidecar.image. In an existing group, run `kubectl bloodraven rollout` after enabling it,
 # because the servers create its account when they start.
 proxy:
   enabled: null
   replicas: 2
-  # Any proxy configuration key except passwords, such as `proxy.hold-timeout: 60s`; see k8s/docs/configuration.md.
+  # Any proxy configuration key except passwords, such as `proxy.hold-timeout: 60s`; see k8s/docs/6-reference/configuration.md.
   settings: {}
   resources:
     requests:
@@ -215,7 +215,7 @@ proxy:
       memory: 64Mi
     limits:
       memory: 1Gi
-  # How long pools get to replace their connections to a terminating pod; see k8s/docs/proxy-clients.md.
+  # How long pools get to replace their connections to a terminating pod; see k8s/docs/3-applications/proxy.md.
   terminationGracePeriodSeconds: 30
   # Like the top-level values of the same names, for the proxies' pods.
   topologySpreadConstraints: []
@@ -234,7 +234,7 @@ services:
   proxy: {}
 
 rollout:
-  # Run `kubectl bloodraven rollout` in a Helm hook after each upgrade or rollback; see k8s/docs/maintenance.md. Default: true for a
+  # Run `kubectl bloodraven rollout` in a Helm hook after each upgrade or rollback; see k8s/docs/4-operate/maintenance.md. Default: true for a
   # new group, and an installed one keeps its setting.
   afterUpgrade: null
   # Such as --timeout=30m.
@@ -242,20 +242,20 @@ rollout:
 
 sql:
   # A Secret whose keys are SQL files. A hook applies them as root on the primary after each install and upgrade, in the order
-  # of their names, so the statements must be repeatable; see k8s/docs/sql.md.
+  # of their names, so the statements must be repeatable; see k8s/docs/3-applications/accounts.md.
   existingSecret: ""
   # Such as --timeout=30m.
   extraArgs: []
 
 verify:
-  # When to compare the sites' data, such as "0 3 * * 0"; see k8s/docs/verify.md. An existing group needs a rollout, because
+  # When to compare the sites' data, such as "0 3 * * 0"; see k8s/docs/4-operate/sites.md. An existing group needs a rollout, because
   # the servers create the account when they start.
   schedule: null
   # Such as --load=20 or --ignore=app.scratch.
   extraArgs: []
 
-# Encrypted base backups and a continuous archive of the binary log, for point-in-time restores; see k8s/docs/backup.md.
-# Enabling them restarts no server. The archiver may create Jobs in the namespace; see k8s/docs/security.md.
+# Encrypted base backups and a continuous archive of the binary log, for point-in-time restores; see k8s/docs/2-set-up/backup.md.
+# Enabling them restarts no server. The archiver may create Jobs in the namespace; see k8s/docs/6-reference/security.md.
 backup:
   enabled: null
   # s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or file:///backups/<directory> with existingClaim. Give
@@ -316,7 +316,7 @@ backup:
     ownIdentity: false
     # How long a finished Job keeps its log and its volume.
     ttlSecondsAfterFinished: 3600
-  # The remaining values apply to the archiver and its Jobs. Variables can set the keys of k8s/docs/configuration.md.
+  # The remaining values apply to the archiver and its Jobs. Variables can set the keys of k8s/docs/6-reference/configuration.md.
   extraEnv: []
   affinity: {}
   nodeSelector: {}

@@ -71,7 +71,7 @@ metadata:
 fn render_cluster_wide_manifest() -> String {
     let mut manifest = format!(
         "# {NOTICE}\n# Lets the components manage groups in every namespace. They can then read any Secret, patch any pod and change\n\
-         # any Lease in the cluster: see k8s/docs/security.md.\n"
+         # any Lease in the cluster: see k8s/docs/6-reference/security.md.\n"
     );
     // An archiver serves one group. With Jobs in every namespace, it could act as any ServiceAccount of the cluster.
     for component in Component::all().filter(|component| component.name != BACKUP.name) {

@@ -46,12 +46,12 @@ spec:
       messageExpression: >-
         'group ' + oldObject.metadata.name + ' will no longer fail over, and its writes stop once the server or the sidecar of its primary restarts'
         + (has(oldObject.spec.dns) && !has(oldObject.spec.dns.rfc2136) ? '; external-dns removes ' + oldObject.spec.dns.hostname : '')
-        + '. No data is deleted. Apply the group again, or follow "Remove Bloodraven" in k8s/docs/existing-servers.md'
+        + '. No data is deleted. Apply the group again, or follow "Remove Bloodraven" in k8s/docs/2-set-up/existing-servers.md'
       {{- else }}
       message: >-
         deleting the CRD deletes every MysqlFailoverGroup in the cluster. The groups no longer fail over, and the writes of each stop once the
         server or the sidecar of its primary restarts. No data is deleted. Install the CRD and apply the groups again, or remove Bloodraven from their servers:
-        "Remove Bloodraven" in k8s/docs/existing-servers.md
+        "Remove Bloodraven" in k8s/docs/2-set-up/existing-servers.md
       {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1

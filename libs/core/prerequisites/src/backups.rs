@@ -19,7 +19,7 @@ const AGE_LIMITS: [(Duration, Severity); 2] = [
 /// Notes a group without an archive. Another tool may back it up, which cannot be seen from here.
 pub fn check_backups_exist(group: &Group) -> Option<Finding> {
     let detail = "Bloodraven does not back this group up, and a mistake such as DROP TABLE reaches every replica";
-    let fix = "unless another tool takes backups, set backup.enabled in the mysql-group chart, or apply k8s/examples/backup.yaml (k8s/docs/backup.md)";
+    let fix = "unless another tool takes backups, set backup.enabled in the mysql-group chart, or apply k8s/examples/backup.yaml (k8s/docs/2-set-up/backup.md)";
     (group.status.backup.is_none()).then(|| Finding::note(detail).with_fix(fix))
 }
 

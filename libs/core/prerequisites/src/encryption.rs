@@ -19,7 +19,7 @@ const SETTINGS: [(&str, &str); 4] = [
 /// Reports a key that the sidecars no longer find in the group's Secret.
 pub(crate) fn check_keys(group: &Group) -> Option<Finding> {
     let fix =
-        "put the original key back before a pod or a node restarts; see k8s/docs/reference/encryption.md#a-missing-key";
+        "put the original key back before a pod or a node restarts; see k8s/docs/6-reference/security.md#a-missing-key";
     describe_missing_key(group).map(|problem| Finding::error(problem).with_fix(fix))
 }
 

@@ -77,10 +77,9 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     let answer = objects.dry_run.iter().flat_map(|answer| &answer.findings);
     found.extend(answer.filter_map(|finding| from_dry_run(finding, group, objects)));
     let insecure = objects.dry_run.iter().flat_map(|answer| &answer.security_warnings);
-    found.extend(
-        insecure
-            .map(|warning| Finding::warning(warning).with_fix("see k8s/docs/security.md#hardening-an-installation")),
-    );
+    found.extend(insecure.map(|warning| {
+        Finding::warning(warning).with_fix("see k8s/docs/2-set-up/security.md#hardening-an-installation")
+    }));
     found.extend(objects.skipped.iter().map(Finding::skipped));
     found
 }

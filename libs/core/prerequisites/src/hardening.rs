@@ -102,6 +102,6 @@ fn check_spread(group: &Group, exposure: &Exposure) -> Option<Finding> {
     };
     Some(
         Finding::new(severity, &condition.message)
-            .with_fix("give each site its own node and zone; see k8s/docs/zones.md"),
+            .with_fix("give each site its own node and zone; see k8s/docs/2-set-up/production.md"),
     )
 }

@@ -14,7 +14,7 @@ pub fn check_shutdown_libraries(survey: &Survey<'_>) -> Vec<Finding> {
     let fix = format!(
         "upgrade the mysql-group chart, or apply the current k8s/examples/sidecar.yaml; then {}. In other setups, run \
          bloodraven-sidecar install-shutdown-library DIRECTORY, start mysqld with the printed path in LD_PRELOAD, and set \
-         sidecar.socket (k8s/docs/reference/shutdown.md)",
+         sidecar.socket (k8s/docs/6-reference/servers.md)",
         plugin!(group.key, "rollout")
     );
     let lacks_library =

@@ -27,7 +27,7 @@ helm() {
 age-keygen() { cp generated.key "$2"; }
 "#;
 
-/// A page in `k8s/docs`, and one of its headings.
+/// A page's path below `k8s/docs`, and one of its headings.
 #[derive(Clone, Copy)]
 pub(super) struct Section(pub(super) &'static str, pub(super) &'static str);
 
@@ -111,7 +111,7 @@ impl<'a> Manual<'a> {
     }
 
     fn merge(&self, section: Section, release: &str, flags: &RefCell<Vec<String>>) -> anyhow::Result<()> {
-        let name = format!("{}-{release}.yaml", section.0);
+        let name = format!("{}-{release}.yaml", section.0.replace('/', "-"));
         files::write_private(
             &self.directory.join(&name),
             self.read(section, "yaml")?.concat().as_bytes(),

@@ -64,8 +64,9 @@ fn charts_are_linted() {
 fn the_definition_of_external_dns_is_left_alone() {
     let k8s = charts().join("..");
     for file in [
-        "docs/install.md",
-        "docs/existing-servers.md",
+        "docs/2-set-up/install.md",
+        "docs/2-set-up/existing-servers.md",
+        "docs/4-operate/upgrade.md",
         "charts/bloodraven/templates/NOTES.txt",
     ] {
         let output_text = std::fs::read_to_string(k8s.join(file)).unwrap();

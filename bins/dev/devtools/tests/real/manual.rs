@@ -6,9 +6,9 @@ use crate::{charts, helm, text};
 
 /// The path and the text of each page, with continued lines joined.
 fn pages() -> Vec<(PathBuf, String)> {
-    let guides = ["../docs", "../docs/reference"]
-        .into_iter()
-        .flat_map(|directory| charts().join(directory).read_dir().unwrap())
+    let parts = charts().join("../docs").read_dir().unwrap();
+    let guides = parts
+        .flat_map(|part| part.unwrap().path().read_dir().unwrap())
         .map(|entry| entry.unwrap().path());
     let others =
         ["../../README.md", "../README.md", "../CHANGELOG.md", "../runbook.md"].map(|page| charts().join(page));
@@ -54,19 +54,19 @@ fn the_values_of_the_guides_render() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("values.yaml");
     for (page, index) in [
-        ("cache.md", 0),
-        ("durability.md", 0),
-        ("encryption.md", 0),
-        ("maintenance.md", 0),
-        ("proxy.md", 0),
-        ("rejoin.md", 0),
-        ("settings.md", 0),
-        ("sites.md", 0),
-        ("sites.md", 1),
-        ("verify.md", 0),
-        ("volumes.md", 0),
-        ("volumes.md", 1),
-        ("zones.md", 0),
+        ("2-set-up/production.md", 0),
+        ("2-set-up/production.md", 2),
+        ("2-set-up/encryption.md", 0),
+        ("3-applications/cache.md", 0),
+        ("3-applications/proxy.md", 2),
+        ("4-operate/maintenance.md", 0),
+        ("4-operate/settings.md", 0),
+        ("4-operate/sites.md", 0),
+        ("4-operate/sites.md", 1),
+        ("4-operate/sites.md", 2),
+        ("5-troubleshooting/broken-replica.md", 0),
+        ("5-troubleshooting/full-disk.md", 0),
+        ("5-troubleshooting/full-disk.md", 1),
     ] {
         let guide = std::fs::read_to_string(charts().join("../docs").join(page)).unwrap();
         let rest = guide.split("```yaml\n").nth(index + 1).unwrap();

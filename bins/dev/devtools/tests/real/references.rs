@@ -73,7 +73,7 @@ fn the_cli_reference_is_current() {
             "\n```\n",
         ]);
     }
-    compare("k8s/docs/cli.md", &page);
+    compare("k8s/docs/6-reference/cli.md", &page);
 }
 
 /// Removes the options that every command has.
@@ -145,7 +145,7 @@ fn the_configuration_reference_is_current() {
             );
         }
     }
-    compare("k8s/docs/configuration.md", &page);
+    compare("k8s/docs/6-reference/configuration.md", &page);
 }
 
 /// The keys of a section and its subsections, with their documentation.

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{code, plain};
 
 /// The generated file.
-pub(super) const FILE: &str = "k8s/docs/spec.md";
+pub(super) const FILE: &str = "k8s/docs/6-reference/spec.md";
 
 const INTRODUCTION: &str = "\
 # Spec reference

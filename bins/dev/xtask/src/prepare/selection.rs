@@ -115,7 +115,7 @@ mod tests {
     fn the_packages_are_the_same_everywhere() {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
         let list = SYSTEM_PACKAGES.join(" ");
-        for file in [".ci/setup.sh", "k8s/docs/quick-start.md"] {
+        for file in [".ci/setup.sh", "k8s/docs/1-start/quick-start.md"] {
             let text = std::fs::read_to_string(format!("{root}/{file}")).unwrap();
             assert!(text.contains(&list), "{file} does not have the line {list:?}");
         }

@@ -13,10 +13,10 @@ const REQUIRED: [(&str, &str); 6] = [
     ("k8s/charts/mysql-group/Chart.yaml", "\nversion: "),
     ("k8s/charts/mysql-group/Chart.yaml", "\nappVersion: \""),
     ("compose/Dockerfile", "org.opencontainers.image.version=\""),
-    ("k8s/docs/install.md", "\nVERSION="),
+    ("k8s/docs/2-set-up/install.md", "\nVERSION="),
 ];
 /// Directories whose files may name the image. A numeric tag must be the current version.
-const IMAGE_USERS: [&str; 3] = ["k8s/argocd", "k8s/docs", "k8s/examples"];
+const IMAGE_USERS: [&str; 4] = ["k8s/argocd", "k8s/docs/1-start", "k8s/docs/2-set-up", "k8s/examples"];
 const IMAGE_PREFIX: &str = "bloodraven:";
 
 /// Fails if the tag or a file names another version than the workspace.

@@ -121,7 +121,7 @@ impl<'a> Session<'a> {
         while self.group.status.backup.is_none() {
             if start.elapsed() > FIRST_REPORT_TIMEOUT {
                 bail!(Stop::refused(format!(
-                    "not requested: {} has no archiver; enable backups as k8s/docs/backup.md describes, or {CHECK_ARCHIVER}",
+                    "not requested: {} has no archiver; enable backups as k8s/docs/2-set-up/backup.md describes, or {CHECK_ARCHIVER}",
                     self.group.key
                 )));
             }

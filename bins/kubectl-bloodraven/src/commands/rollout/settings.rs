@@ -195,7 +195,7 @@ mod tests {
     /// The manual lists the same variables.
     #[test]
     fn the_live_variables_are_documented() {
-        let page = include_str!("../../../../../k8s/docs/reference/maintenance.md");
+        let page = include_str!("../../../../../k8s/docs/6-reference/rollouts.md");
         let (_, list) = page.rsplit_once("```text\n").unwrap();
         assert!(
             list.trim_end_matches(['`', '\n'])

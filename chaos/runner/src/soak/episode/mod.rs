@@ -27,7 +27,7 @@ use super::step::{Action, Role, Step};
 use super::testbed::Testbed;
 use faults::{ActiveStep, Scope};
 
-/// The longest write outage that k8s/docs/guarantees.md promises: `leaseTimeout` + 15 s.
+/// The longest write outage that k8s/docs/1-start/guarantees.md promises: `leaseTimeout` + 15 s.
 const PROMISED_OUTAGE: Duration = Duration::from_secs(25);
 /// How long the product may take to notice a problem and to report it.
 const DETECTION_ALLOWANCE: Duration = Duration::from_secs(10);

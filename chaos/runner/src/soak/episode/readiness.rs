@@ -6,7 +6,7 @@ use super::Episode;
 use crate::soak::oracle::Oracle;
 use crate::soak::step::{Action, Role, Step};
 
-/// How long `FailoverReady` may take to follow a step: k8s/docs/reference/health.md.
+/// How long `FailoverReady` may take to follow a step: k8s/docs/6-reference/health.md.
 const UPDATE_ALLOWANCE: Duration = Duration::from_secs(10);
 const SIDECAR_UPDATE_ALLOWANCE: Duration = Duration::from_secs(25);
 const ACCOUNT_UPDATE_ALLOWANCE: Duration = Duration::from_secs(40);

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::fixture::{Fixture, eventually, proxy_options, spawn_proxy_on};
 
-const MANUAL: &str = include_str!("../../../../../k8s/docs/proxy-clients.md");
+const MANUAL: &str = include_str!("../../../../../k8s/docs/3-applications/proxy.md");
 /// Includes compiling the Go program.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 

@@ -1,5 +1,5 @@
 //! The evidence that a repair needs before it discards transactions or makes two sites look equal, and which sites may
-//! supply it. `k8s/docs/reference/repairs.md` lists the statements.
+//! supply it. `libs/README.md` lists the statements.
 //!
 //! The MySQL adapter refuses to delete an unapplied transaction unless the caller names it as expendable.
 //! [`may_discard_relay_log`] is the only decision that allows a caller to do so.

@@ -8,8 +8,8 @@ use crate::cluster::maintenance::{GROUP, Group};
 use crate::cluster::manual::{Manual, Section};
 use crate::cluster::writer::Writer;
 
-const ENABLE: Section = Section("cache.md", "Enable the cache");
-const UPGRADE: Section = Section("cache.md", "Upgrade the caches");
+const ENABLE: Section = Section("3-applications/cache.md", "Enable the cache");
+const UPGRADE: Section = Section("3-applications/cache.md", "Upgrade the caches");
 const SESSIONS: &str = "1000";
 
 impl Steps<'_> {

@@ -11,10 +11,10 @@ use crate::cluster::maintenance::{GROUP, Group, pod};
 use crate::cluster::manual::{Manual, Section};
 use crate::cluster::writer::Writer;
 
-const ADD: Section = Section("accounts.md", "Add a database and an account");
-const ROTATE: Section = Section("accounts.md", "Rotate a password");
-const TOP: Section = Section("slow-statements.md", "Finding slow statements");
-const SLOW_LOG: Section = Section("slow-statements.md", "The slow query log");
+const ADD: Section = Section("3-applications/accounts.md", "Add a database and an account");
+const ROTATE: Section = Section("3-applications/accounts.md", "Rotate a password");
+const TOP: Section = Section("5-troubleshooting/slow-commits.md", "Find the cause");
+const SLOW_LOG: Section = Section("5-troubleshooting/slow-commits.md", "The slow query log");
 const PASSWORD: [&str; 3] = [
     "get",
     "secret/orders-analyst",
@@ -140,7 +140,7 @@ impl Steps<'_> {
             let omitted = manual.with_group_values(&["accounts.users=null"], || upgrade_group(manual));
             ensure!(omitted.is_err(), "an upgrade dropped the accounts by omission");
             std::fs::write(
-                manual.directory().join("accounts.md-group.yaml"),
+                manual.directory().join("3-applications-accounts.md-group.yaml"),
                 "accounts: {users: []}",
             )?;
             upgrade_group(manual)?;

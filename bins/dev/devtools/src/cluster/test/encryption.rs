@@ -1,4 +1,4 @@
-//! Follows `k8s/docs/encryption.md` under load, and restores the encrypted group into a new one.
+//! Follows `k8s/docs/2-set-up/encryption.md` under load, and restores the encrypted group into a new one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::cluster::manual::{Manual, Section};
 use crate::cluster::secrets;
 use crate::cluster::writer::Writer;
 
-const ENABLE: Section = Section("encryption.md", "Enable encryption");
-const TABLES: Section = Section("encryption.md", "Encrypt the existing tables");
-const ROTATE: Section = Section("encryption.md", "Rotate the key");
-const REMOVE: Section = Section("encryption.md", "Remove an old key");
+const ENABLE: Section = Section("2-set-up/encryption.md", "Enable encryption");
+const TABLES: Section = Section("2-set-up/encryption.md", "Encrypt the existing tables");
+const ROTATE: Section = Section("2-set-up/encryption.md", "Rotate the key");
+const REMOVE: Section = Section("2-set-up/encryption.md", "Remove an old key");
 const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
 /// mysqld writes its PID file just before it runs the init file, which has the rotation.
 const KILL_DURING_ROTATION: &str = "[ -e /run/keyring/keys/key-3 ] || exit 1; \

@@ -10,18 +10,18 @@ use crate::cluster::manual::{Manual, Section};
 use crate::cluster::secrets;
 use crate::cluster::writer::Writer;
 
-const INSTALL: Section = Section("quick-start.md", "2. Install the controllers and a group");
-const MOVE: Section = Section("quick-start.md", "3. Move the primary");
-const BACKUP: Section = Section("backup.md", "Enable backups");
-const PROXY: Section = Section("proxy.md", "Install");
-const UPGRADE: Section = Section("install.md", "Upgrade");
-const ROLLOUT: Section = Section("maintenance.md", "Roll out by hand");
-pub(super) const SETTING: Section = Section("settings.md", "Change a setting");
-pub(super) const VOLUMES: Section = Section("volumes.md", "Expand the volumes");
-const CRASH: Section = Section("rehearsal.md", "Crash the primary");
-pub(super) const SHELL: Section = Section("sql.md", "Open a root shell");
-const SQL: Section = Section("sql.md", "Apply SQL from a Secret");
-const DEFAULT_DURABILITY: Section = Section("durability.md", "Switch from Async to the default");
+const INSTALL: Section = Section("1-start/quick-start.md", "2. Install the controllers and a group");
+const MOVE: Section = Section("1-start/quick-start.md", "3. Move the primary");
+const BACKUP: Section = Section("2-set-up/backup.md", "Enable backups");
+const PROXY: Section = Section("3-applications/proxy.md", "Install");
+const UPGRADE: Section = Section("4-operate/upgrade.md", "Upgrade");
+const ROLLOUT: Section = Section("4-operate/maintenance.md", "Roll out by hand");
+pub(super) const SETTING: Section = Section("4-operate/settings.md", "Change a setting");
+pub(super) const VOLUMES: Section = Section("5-troubleshooting/full-disk.md", "Expand the volumes");
+const CRASH: Section = Section("3-applications/rehearsal.md", "Crash the primary");
+pub(super) const SHELL: Section = Section("3-applications/accounts.md", "Open a root shell");
+const SQL: Section = Section("3-applications/accounts.md", "Apply SQL from a Secret");
+const DEFAULT_DURABILITY: Section = Section("2-set-up/production.md", "Switch from Async to the default");
 const TYPO: &str = "mysql.settings.max_conections=500";
 
 impl Steps<'_> {

@@ -151,7 +151,7 @@ impl Group<'_> {
         .map(drop)
     }
 
-    /// Drops a table, and follows `k8s/docs/restore-table.md`.
+    /// Drops a table, and follows `k8s/docs/5-troubleshooting/lost-data.md`.
     fn get_table_back(self) -> anyhow::Result<()> {
         let (primary, checksum) = (self.primary()?, "CHECKSUM TABLE app.late");
         let expected = self.query_as_root(&primary, &format!("{checksum}; DROP TABLE app.late"))?;

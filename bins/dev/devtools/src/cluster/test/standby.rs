@@ -1,4 +1,4 @@
-//! Follows `k8s/docs/migration.md` and then `k8s/docs/standby.md`. Two namespaces stand for the two clusters.
+//! Follows `k8s/docs/2-set-up/migration.md` and then `k8s/docs/2-set-up/standby.md`. Two namespaces stand for the two clusters.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
@@ -14,17 +14,17 @@ use crate::cluster::maintenance::{GROUP, Group};
 use crate::cluster::manual::{Manual, Section};
 use crate::cluster::writer::Writer;
 
-const VALUES: Section = Section("quick-start.md", "2. Install the controllers and a group");
-const CHECK: Section = Section("migration.md", "1. Check the source");
-const ALLOW: Section = Section("migration.md", "2. Allow the source's host");
-const INSTALL: Section = Section("migration.md", "3. Install the group as a standby");
-const COPY: Section = Section("migration.md", "4. Copy the data");
-const CUT_OVER: Section = Section("migration.md", "5. Cut over");
-const ACCOUNT: Section = Section("standby.md", "1. Create the account");
-const SEED: Section = Section("standby.md", "2. Install and seed the standby");
-const MOVE: Section = Section("standby.md", "Move the primary");
-const LOST: Section = Section("standby.md", "If the main cluster is lost");
-const RETURN: Section = Section("standby.md", "When it returns");
+const VALUES: Section = Section("1-start/quick-start.md", "2. Install the controllers and a group");
+const CHECK: Section = Section("2-set-up/migration.md", "1. Check the source");
+const ALLOW: Section = Section("2-set-up/migration.md", "2. Allow the source's host");
+const INSTALL: Section = Section("2-set-up/migration.md", "3. Install the group as a standby");
+const COPY: Section = Section("2-set-up/migration.md", "4. Copy the data");
+const CUT_OVER: Section = Section("2-set-up/migration.md", "5. Cut over");
+const ACCOUNT: Section = Section("2-set-up/standby.md", "1. Create the account");
+const SEED: Section = Section("2-set-up/standby.md", "2. Install and seed the standby");
+const MOVE: Section = Section("2-set-up/standby.md", "Move the primary");
+const LOST: Section = Section("2-set-up/standby.md", "If the main cluster is lost");
+const RETURN: Section = Section("2-set-up/standby.md", "When it returns");
 const SOURCE: &str = "legacy";
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// Starts a server on an empty directory, with a root account that has no password and only its socket.

@@ -163,7 +163,7 @@ fn describe_standby(group: &Group) -> Option<Report> {
             plugin!(group.key, "cutover", "--dry-run")
         )
     } else {
-        "follow the advice above, or that of k8s/docs/reference/standby.md#states".to_owned()
+        "follow the advice above, or that of k8s/docs/6-reference/standby.md#states".to_owned()
     };
     Some(Report::block(&state, &following.message, cutover.as_deref(), &next).with_blank_line())
 }

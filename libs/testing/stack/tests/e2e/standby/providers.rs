@@ -1,4 +1,4 @@
-//! Moves off imitations of four managed services with the commands of `k8s/docs/migration.md`.
+//! Moves off imitations of four managed services with the commands of `k8s/docs/2-set-up/migration.md`.
 //!
 //! Each imitation is a plain server with the privileges, tables, accounts and settings that its provider documents. The lab's
 //! `root@localhost` plays the provider, and the customer has only the account `master`.
@@ -15,7 +15,7 @@ use mysql_async::prelude::Queryable as _;
 use super::{ORDERS, STEP_TIMEOUT, advised_statements, check_follows, wait_for_value};
 use crate::support::*;
 
-const GUIDE: &str = include_str!("../../../../../../k8s/docs/migration.md");
+const GUIDE: &str = include_str!("../../../../../../k8s/docs/2-set-up/migration.md");
 /// What every provider gives its customer's administrator.
 const ADMINISTRATOR: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, RELOAD, PROCESS, REFERENCES, INDEX, ALTER, SHOW DATABASES, \
      CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, REPLICATION SLAVE, REPLICATION CLIENT, CREATE VIEW, SHOW VIEW, CREATE ROUTINE, \
