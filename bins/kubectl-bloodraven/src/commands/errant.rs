@@ -9,8 +9,7 @@ use bloodraven_group::fitness;
 use bloodraven_mysql::binlog::{PrintError, Printer};
 use bloodraven_mysql::keyring::LogFile;
 use bloodraven_ports::contain_panic;
-use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::SiteName;
 use clap::Args;
 
 use crate::cluster::api::ApiServer;
@@ -19,10 +18,10 @@ use crate::output::exit;
 use crate::output::terminal::escape_lines;
 use crate::servers::args::Access;
 use crate::servers::client::Target;
-use crate::servers::connections::target;
 use crate::servers::download::download;
+use crate::servers::login::open_login;
 use crate::servers::passwords;
-use crate::servers::route::{Route, open_routes};
+use crate::servers::route::{Forwarding, check_addresses};
 use crate::values::parse_group;
 
 /// `errant`.
@@ -86,7 +85,17 @@ pub(crate) async fn run(server: &ApiServer, options: &Errant) -> anyhow::Result<
         );
         return Ok(exit::NOT_STARTED);
     };
-    let (route, login) = open_login(server, &group, site, &options.access).await?.unzip();
+    let access = &options.access;
+    check_addresses(&group, access)?;
+    let given = passwords::administrator_credentials(server, &group, access).await?;
+    // A file can be printed without the server, although without the names of the columns.
+    let is_optional = given.is_none() && matches!(source, Transactions::InFile(_));
+    let (route, login) = match open_login(server, &group, access, given.as_ref(), site, Forwarding::IfUnreachable).await
+    {
+        Ok(Some((_, login))) if is_optional && login.connect().await.is_err() => (None, None),
+        Err(_) if is_optional => (None, None),
+        opened => opened?.unzip(),
+    };
     // The client library panics on some malformed events.
     let printed = contain_panic(Box::pin(print_transactions(source, login))).await;
     let printed = printed.context("cannot decode the binary log").flatten();
@@ -130,23 +139,4 @@ fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     } else {
         Box::new(File::open(path)?)
     })
-}
-
-/// `None` if no account was given. The route must outlive the connection.
-async fn open_login(
-    server: &ApiServer,
-    group: &Group,
-    site: &SiteSpec,
-    access: &Access,
-) -> anyhow::Result<Option<(Route, Target)>> {
-    let Some(administrator) = passwords::administrator_credentials(server, group, access).await? else {
-        return Ok(None);
-    };
-    let credentials = administrator.credentials_for(group, access)?;
-    let route = open_routes(server, group, access)
-        .await?
-        .remove(&site.name)
-        .context("the site has no route")?;
-    let login = target(site, &route, credentials);
-    Ok(Some((route, login)))
 }

@@ -18,9 +18,10 @@ use crate::cluster::api::ApiServer;
 use crate::output::exit::{self, report_error};
 use crate::output::progress::print_progress;
 use crate::servers::args::Access;
-use crate::servers::connections::{target, value};
+use crate::servers::connections::value;
+use crate::servers::login::{NO_ACCOUNT, open_login};
 use crate::servers::passwords::{self, Administrator};
-use crate::servers::route::{Forwarding, check_addresses, open_route};
+use crate::servers::route::{Forwarding, check_addresses};
 use crate::servers::rows::text;
 use crate::values::{parse_duration, parse_group};
 
@@ -36,7 +37,7 @@ const IN_TRANSACTION: u16 = 1568;
 /// The group, and how to reach its primary.
 #[derive(Debug, Args)]
 pub(crate) struct OnPrimary {
-    /// Name of the group. For a group of the mysql-group chart, the command logs in as root unless --user or --secret is given.
+    /// Name of the group.
     #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Forward a port to the primary's pod even if its address is reachable, for an account such as root@127.0.0.1.
@@ -177,36 +178,20 @@ impl<W: AsyncFn(&mut Session, &SiteName) -> Result<String, Failure>> Task<'_, W>
             code: exit::NOT_STARTED,
             problem,
         };
-        let credentials = match &self.login {
-            Some(login) => Some(
-                login
-                    .credentials_for(group, access)
-                    .map_err(|error| refused(error.to_string()))?
-                    .clone(),
-            ),
-            None if access.address.is_empty() => passwords::read_chart_root(self.server, group, site).await?,
-            None => None,
-        };
-        let credentials = credentials.ok_or_else(|| Failure::Final {
-            code: exit::USAGE,
-            problem: format!(
-                "pass --user or --secret, because {name} is not reached through a pod of the mysql-group chart"
-            ),
-        })?;
-        let forwarding = if self.options.port_forward || self.login.is_none() {
+        let forwarding = if self.options.port_forward {
             Forwarding::Always
         } else {
             Forwarding::IfUnreachable
         };
-        let route = open_route(self.server, group, access, site, forwarding).await;
-        let route = route.map_err(|error| refused(format!("{error:#}")))?;
-        if self.login.is_none() && !route.is_forwarded() {
-            let failure = route.forwarding_failure();
-            return Err(Failure::Transient(
-                failure.unwrap_or_else(|| format!("{name} has no pod")),
-            ));
+        if let Some(login) = &self.login {
+            (login.credentials_for(group, access)).map_err(|error| refused(error.to_string()))?;
         }
-        let connected = target(site, &route, &credentials).connect().await;
+        let login = open_login(self.server, group, access, self.login.as_ref(), site, forwarding).await?;
+        let (route, target) = login.ok_or_else(|| Failure::Final {
+            code: exit::USAGE,
+            problem: NO_ACCOUNT.to_owned(),
+        })?;
+        let connected = target.connect().await;
         let mut session = connected.map_err(|error| {
             let problem = format!("cannot log in to {name}: {error}");
             match (route.forwarding_failure(), error) {

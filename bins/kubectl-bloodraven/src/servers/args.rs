@@ -38,7 +38,8 @@ pub(crate) enum Certificates {
 #[command(next_help_heading = "MySQL connection")]
 #[command(group(ArgGroup::new("login").args(["user", "secret"])))]
 pub(crate) struct Access {
-    /// User name of a MySQL administrator. Prompts for the password.
+    /// User name of a MySQL administrator. Prompts for the password. On servers of the mysql-group chart, accounts, errant,
+    /// rotate-passwords, sql and verify need none: they log in as root through a forwarded port.
     #[arg(long)]
     pub(crate) user: Option<String>,
     /// Read the password from this file instead of prompting.

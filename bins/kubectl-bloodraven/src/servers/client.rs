@@ -13,6 +13,7 @@ use bloodraven_types::SiteName;
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A server's address and the credentials for it.
+#[derive(Clone)]
 pub(crate) struct Target {
     pub(super) address: ServerAddress,
     /// The error if the server cannot be verified.

@@ -17,6 +17,7 @@ pub(crate) mod dump;
 pub(crate) mod execute;
 mod forward;
 mod locate;
+pub(crate) mod login;
 pub(crate) mod passwords;
 pub(crate) mod pins;
 pub(crate) mod restarts;

@@ -7,14 +7,13 @@ use anyhow::{Context, bail};
 use bloodraven_prerequisites::{AccountSpec, Role};
 use bloodraven_types::names::CREDENTIALS_LABEL;
 use bloodraven_types::tls::TlsMode;
-use bloodraven_types::{Group, SiteSpec, kubectl};
+use bloodraven_types::{Group, kubectl};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt as _};
 use secrecy::SecretString;
 
 use super::args::{Access, Accounts};
-use super::locate::locate_pod;
 use crate::cluster::api::ApiServer;
 
 /// The fix for text in the wrong encoding.
@@ -218,32 +217,6 @@ pub(crate) async fn read_own_secret(server: &ApiServer, group: &Group) -> anyhow
         bail!("{} has no key replication-password", place());
     }
     Ok(Some(secret))
-}
-
-/// Root's credentials for a server of the `mysql-group` chart, from the Secret that the site's pod mounts. They work only through a
-/// port that is forwarded to that pod, which has the password anyway. `None` for any other server.
-pub(crate) async fn read_chart_root(
-    server: &ApiServer,
-    group: &Group,
-    site: &SiteSpec,
-) -> anyhow::Result<Option<Credentials>> {
-    let Some((place, pod)) = locate_pod(server, group, site).await? else {
-        return Ok(None);
-    };
-    let Some(name) = pod.volume_secret("accounts").filter(|_| pod.is_from_chart()) else {
-        return Ok(None);
-    };
-    let api: Api<Secret> = Api::namespaced(server.client(), &place.namespace);
-    let secret = api.get(name).await.with_context(|| format!("reading Secret {name}"))?;
-    let key = format!("key root-password of Secret {name}");
-    let bytes = secret
-        .data
-        .and_then(|mut data| data.remove("root-password"))
-        .unwrap_or_default();
-    Ok(Some(Credentials {
-        user: "root".to_owned(),
-        password: trim_password(decode_utf8(&bytes.0, &key)?, &key)?,
-    }))
 }
 
 /// A random password of 32 characters, the most that `CHANGE REPLICATION SOURCE TO` accepts.

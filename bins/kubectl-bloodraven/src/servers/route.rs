@@ -66,7 +66,7 @@ impl Route {
         self
     }
 
-    pub(crate) const fn is_forwarded(&self) -> bool {
+    pub(super) const fn is_forwarded(&self) -> bool {
         matches!(self.forward, Ok(Some(_)))
     }
 

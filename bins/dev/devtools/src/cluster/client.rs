@@ -141,6 +141,14 @@ impl Client {
         Ok(())
     }
 
+    /// Rolls a release back to its previous revision.
+    ///
+    /// # Errors
+    /// When helm fails.
+    pub(super) fn roll_back(&self, release: &str) -> anyhow::Result<()> {
+        capture_stdout(self.command(&self.helm).args(["rollback", release, "--timeout=10m"])).map(drop)
+    }
+
     /// Uninstalls a release and waits until its objects are gone.
     ///
     /// # Errors
@@ -210,6 +218,9 @@ impl Client {
 /// Helm's flags for `key=value` pairs. Only `true` and `false` are not strings.
 pub(super) fn value_flags(values: &[impl AsRef<str>]) -> Vec<String> {
     let flag = |value: &str| {
+        if value.starts_with("--values=") {
+            return value.to_owned();
+        }
         let is_boolean = value.ends_with("=true") || value.ends_with("=false");
         let kind = if is_boolean { "set" } else { "set-string" };
         format!("--{kind}={value}")

@@ -111,13 +111,17 @@ impl<'a> Manual<'a> {
     }
 
     fn merge(&self, section: Section, release: &str, flags: &RefCell<Vec<String>>) -> anyhow::Result<()> {
-        let name = format!("{}-{release}.yaml", section.0.replace('/', "-"));
-        files::write_private(
-            &self.directory.join(&name),
-            self.read(section, "yaml")?.concat().as_bytes(),
-        )?;
-        flags.borrow_mut().push(format!("--values={name}"));
+        flags.borrow_mut().push(self.write_values(section, release)?);
         Ok(())
+    }
+
+    /// Writes a section's values into a file, and returns Helm's flag for it.
+    pub(super) fn write_values(&self, section: Section, release: &str) -> anyhow::Result<String> {
+        let file = self
+            .directory
+            .join(format!("{}-{release}.yaml", section.0.replace('/', "-")));
+        files::write_private(&file, self.read(section, "yaml")?.concat().as_bytes())?;
+        Ok(format!("--values={}", file.display()))
     }
 
     /// Runs all of a section's commands, and returns their output.

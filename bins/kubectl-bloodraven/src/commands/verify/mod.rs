@@ -10,6 +10,7 @@ mod schema;
 mod session;
 mod table;
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,9 +29,9 @@ use self::table::{Range, TablePlan};
 use crate::cluster::api::ApiServer;
 use crate::output::exit;
 use crate::servers::args::Access;
-use crate::servers::connections::target;
+use crate::servers::login::{NO_ACCOUNT, open_login};
 use crate::servers::passwords;
-use crate::servers::route::open_routes;
+use crate::servers::route::{Forwarding, check_addresses};
 use crate::values::{parse_duration, parse_group};
 
 /// The chunks grow or shrink to take about this long, which bounds how long DDL waits for one.
@@ -41,7 +42,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `verify`.
 #[derive(Debug, Args)]
-#[command(mut_group("login", |group| group.required(true)))]
 pub(crate) struct Verify {
     /// Name of the group.
     #[arg(value_parser = parse_group)]
@@ -77,18 +77,22 @@ pub(crate) async fn run(server: &ApiServer, options: &Verify) -> anyhow::Result<
     let (group, access) = (server.group(&options.group).await?, &options.access);
     let primary = group.status.active_site.as_ref().and_then(|site| group.site(site));
     let primary = primary.with_context(|| format!("{} has no primary to compare with", group.key))?;
-    let login = passwords::administrator_credentials(server, &group, access)
-        .await?
-        .context("pass --user or --secret")?;
-    let (login, routes) = (
-        login.credentials_for(&group, access)?,
-        open_routes(server, &group, access).await?,
-    );
+    check_addresses(&group, access)?;
+    let given = passwords::administrator_credentials(server, &group, access).await?;
+    let mut logins = BTreeMap::new();
+    for site in &group.spec.sites {
+        let login = open_login(server, &group, access, given.as_ref(), site, Forwarding::IfUnreachable).await;
+        if site.name == primary.name && matches!(login, Ok(None)) {
+            return Ok(exit::report_error(exit::USAGE, NO_ACCOUNT));
+        }
+        logins.insert(&site.name, login.and_then(|login| login.context(NO_ACCOUNT)));
+    }
     let open = async |site: &SiteSpec| {
-        let route = routes.get(&site.name).context("a site has no route")?;
+        let login = logins.get(&site.name).context("a site has no route")?;
+        let (route, target) = login.as_ref().map_err(|error| anyhow!("{error:#}"))?;
         let uuid = fitness::status_of(&group, &site.name).and_then(|status| status.server_uuid);
         let uuid = uuid.with_context(|| format!("the controllers have not reached site {}", site.name))?;
-        let mut session = Session::new(site.name.clone(), uuid, target(site, route, login));
+        let mut session = Session::new(site.name.clone(), uuid, target.clone());
         let schemas = schema::list_schemas(&mut session).await;
         let schemas = schemas.map_err(|error| route.forwarding_failure().map_or(error, anyhow::Error::msg))?;
         anyhow::Ok((session, schemas))

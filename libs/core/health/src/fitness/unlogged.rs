@@ -12,7 +12,7 @@ pub fn find_problem(group: &Group, site: &SiteName, settings: &ServerSettings) -
     let message = format!(
         "a session set sql_log_bin at {time}, so the other sites may lack its writes. When it has finished, compare them: {}; \
          or, if it changed no rows: {}",
-        plugin!(group.key, "verify", "--user", "USER"),
+        plugin!(group.key, "verify"),
         plugin!(group.key, "accept-data", site)
     );
     Some(SiteProblem::new(ProblemCode::UnloggedWrites, &[SiteJob::Source], message).first_seen(time))

@@ -93,7 +93,7 @@ vocabulary!(
         SiteWritable,
         /// A candidate's relay log cannot be applied, and its transactions would be lost.
         RelayNotApplied,
-        /// With `spec.durability: SemiSync`, unreachable sites may hold the only copy of acknowledged writes, or too
+        /// Unless `spec.durability` is `Async`: unreachable sites may hold the only copy of acknowledged writes, or too
         /// few sites are left to acknowledge the commits of a new primary.
         AckersSilent,
         /// A GTID set could not be parsed.

@@ -11,8 +11,9 @@ use crate::cluster::maintenance::{GROUP, Group, pod};
 use crate::cluster::manual::{Manual, Section};
 use crate::cluster::writer::Writer;
 
-const ADD: Section = Section("3-applications/accounts.md", "Add a database and an account");
+pub(super) const ADD: Section = Section("3-applications/accounts.md", "Add a database and an account");
 const ROTATE: Section = Section("3-applications/accounts.md", "Rotate a password");
+const ROTATE_OWN: Section = Section("2-set-up/security.md", "MySQL passwords");
 const TOP: Section = Section("5-troubleshooting/slow-commits.md", "Find the cause");
 const SLOW_LOG: Section = Section("5-troubleshooting/slow-commits.md", "The slow query log");
 const PASSWORD: [&str; 3] = [
@@ -33,7 +34,26 @@ impl Steps<'_> {
         let manual = &Manual::open(self.client)?;
         manual.set_group_values(&[WITH_PROXY]);
         self.report("the quick start installed a group", self.follow_quick_start(manual))?;
-        let (writer, proxy) = (&Writer::start(self.client, GROUP)?, format!("mysql-{GROUP}-proxy"));
+        let writer = &Writer::start(self.client, GROUP)?;
+        self.with_proxy_session(writer, || {
+            self.change_servers(manual, writer)?;
+            upgrade_group(manual)?;
+            self.rotate_own_passwords(manual, writer, "a rollback", || self.client.roll_back(GROUP))?;
+            self.manage_accounts(manual, writer)?;
+            self.measure(writer, "the controllers became highly available", || {
+                self.add_controllers()
+            })
+        })?;
+        self.finish(writer)
+    }
+
+    /// Runs `chores` while a client that never reconnects has a session behind the proxy.
+    pub(super) fn with_proxy_session(
+        &self,
+        writer: &Writer<'_>,
+        chores: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let proxy = format!("mysql-{GROUP}-proxy");
         self.client
             .kubectl(&["rollout", "status", "deployment", &proxy, "--timeout=3m"])?;
         let mut session = writer.open_session(&proxy)?;
@@ -41,18 +61,55 @@ impl Steps<'_> {
         let mut rows = BufReader::new(session.stdout.take().context("reading from the client")?).lines();
         writeln!(input, "SET @kept = 7; SELECT @kept;")?;
         rows.next().context("the proxy gave no session")??;
-
-        self.change_servers(manual, writer)?;
-        self.manage_accounts(manual, writer)?;
-        self.measure(writer, "the controllers became highly available", || {
-            self.add_controllers()
-        })?;
+        chores()?;
         writeln!(input, "SELECT @kept;")?;
         let kept = rows.next().context("the proxy's client got an error")??;
         ensure!(kept == "7", "the proxy's client lost its session: {kept}");
         drop(input);
-        session.wait()?;
-        self.finish(writer)
+        Ok(session.wait().map(drop)?)
+    }
+
+    /// `redeploy` applies manifests from before the rotation.
+    pub(super) fn rotate_own_passwords(
+        &self,
+        manual: &Manual<'_>,
+        writer: &Writer<'_>,
+        what: &str,
+        redeploy: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let read = || {
+            self.client
+                .kubectl(&["get", "secret/mysql-orders-controllers", "-o=jsonpath={.data}"])
+        };
+        self.measure(
+            writer,
+            &format!("the controllers' passwords were rotated, and {what} kept them"),
+            || {
+                let old = read()?;
+                print!("{}", manual.run(ROTATE_OWN)?);
+                let new = read()?;
+                redeploy()?;
+                ensure!(
+                    new != old && read()? == new,
+                    "the Secret does not have the new passwords"
+                );
+                capture_stdout(&mut self.client.plugin(&["verify", GROUP])).map(drop)
+            },
+        )
+    }
+
+    /// Rotates the password of the account that the manual adds.
+    pub(super) fn rotate_declared_password(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<()> {
+        self.measure(writer, "a declared password was rotated, and both work", || {
+            let old = self.client.kubectl(&PASSWORD)?;
+            writer.log_in("analyst", &old, "analytics")?;
+            manual.run(ROTATE)?;
+            let is_set = |log: &str| log.contains("made 1 changes");
+            self.client
+                .wait_until("the rotation", JOB_TIMEOUT, &ROTATIONS, is_set)?;
+            writer.log_in("analyst", &old, "analytics")?;
+            writer.log_in("analyst", &self.client.kubectl(&PASSWORD)?, "analytics")
+        })
     }
 
     fn change_servers(&self, manual: &Manual<'_>, writer: &Writer<'_>) -> anyhow::Result<()> {
@@ -124,17 +181,11 @@ impl Steps<'_> {
                 "the Job's log does not give the cause: {log}"
             );
             manual.run(ADD).with_context(|| self.client.diagnostics())?;
-            writer.log_in("analyst", &self.client.kubectl(&PASSWORD)?, "analytics")
+            let grants = manual.run_block(SHELL, 0, "SHOW GRANTS FOR bloodraven_proxy USING bloodraven_views")?;
+            ensure!(grants.contains("SHOW VIEW ON `analytics`"), "the proxy has: {grants}");
+            Ok(())
         })?;
-        self.measure(writer, "its password was rotated, and both work", || {
-            let old = self.client.kubectl(&PASSWORD)?;
-            manual.run(ROTATE)?;
-            let is_set = |log: &str| log.contains("made 1 changes");
-            self.client
-                .wait_until("the rotation", JOB_TIMEOUT, &ROTATIONS, is_set)?;
-            writer.log_in("analyst", &old, "analytics")?;
-            writer.log_in("analyst", &self.client.kubectl(&PASSWORD)?, "analytics")
-        })?;
+        self.rotate_declared_password(manual, writer)?;
         self.report("top shows every site", check_top(manual))?;
         self.measure(writer, "the account was removed", || {
             let omitted = manual.with_group_values(&["accounts.users=null"], || upgrade_group(manual));
@@ -199,7 +250,7 @@ fn check_slow_log(manual: &Manual<'_>, writer: &Writer<'_>, group: Group<'_>) ->
     Ok(format!(":\n{log}"))
 }
 
-fn check_top(manual: &Manual<'_>) -> anyhow::Result<String> {
+pub(super) fn check_top(manual: &Manual<'_>) -> anyhow::Result<String> {
     let output = manual.run(TOP)?;
     ensure!(output.matches(" connections, ").count() == 3, "top printed: {output}");
     Ok(format!(":\n{output}"))

@@ -5,10 +5,12 @@ use std::path::Path;
 use anyhow::ensure;
 use bloodraven_lab::random_hex;
 
-use super::chores::{check_setting, check_volumes, without_restart};
-use super::{CONTROLLERS, CRD_NAME, NO_COOLDOWN, Steps};
+use super::chores::{ADD, check_setting, check_top, check_volumes, without_restart};
+use super::guides::{SETTING, VOLUMES};
+use super::{CONTROLLERS, CRD_NAME, NO_COOLDOWN, Steps, WITH_PROXY, WITH_ROLLOUT, check_sizes};
 use crate::cluster::images::Images;
 use crate::cluster::maintenance::{GROUP, Group};
+use crate::cluster::manual::Manual;
 use crate::cluster::writer::Writer;
 
 const SECRETS: &str = "-o=jsonpath={range .items[*]}{.metadata.name} {.data}{'\\n'}{end}";
@@ -27,7 +29,10 @@ impl Steps<'_> {
     pub(super) fn test_rendered_installation(&self) -> anyhow::Result<()> {
         let (client, group, mysql) = (self.client, Group(self.client), self.images.mysql.as_ref());
         self.install_controllers(&[])?;
-        self.report("Helm installed a group", self.install_group(mysql, &[NO_COOLDOWN]))?;
+        self.report(
+            "Helm installed a group",
+            self.install_group(mysql, &[NO_COOLDOWN, WITH_PROXY]),
+        )?;
         let expected = self.settled_report()?;
         self.report("everything is uninstalled", self.uninstall())?;
 
@@ -36,7 +41,12 @@ impl Steps<'_> {
             client.render_and_apply(CONTROLLERS, "bloodraven", &self.images.controller_values())?;
             client.kubectl(&["wait", "--for=condition=Established", "crd", CRD_NAME])?;
             let mut values = self.images.group_values(mysql);
-            values.extend([NO_COOLDOWN].iter().chain(more).map(|value| (*value).to_owned()));
+            values.extend(
+                [NO_COOLDOWN, WITH_PROXY]
+                    .iter()
+                    .chain(more)
+                    .map(|value| (*value).to_owned()),
+            );
             client.render_and_apply(GROUP, "mysql-group", &values)?;
             group.wait_until_ready()
         };
@@ -57,22 +67,40 @@ impl Steps<'_> {
             "doctor reports\n{report}\nbut after helm install\n{expected}"
         );
         self.report("doctor has the same result", Ok(format!(":\n{report}")))?;
-        self.measure(
-            &writer,
-            "a sync changed a setting and grew the volumes, without a restart",
-            || {
-                let changes = ["mysql.settings.long_query_time=2", "mysql.storage.size=20Gi"];
-                without_restart(client, || sync(&changes))?;
-                check_setting(&writer)?;
-                check_volumes(client)
-            },
-        )?;
+        self.with_proxy_session(&writer, || self.sync_chores(&writer, sync))?;
         self.measure(&writer, "the primary's pod was evicted", || group.evict_primary())?;
         self.report(
             "every acknowledged write is present",
             writer.verify().map(|count| format!(": {count}")),
         )?;
         client.kubectl(&["delete", "namespace", &client.namespace]).map(drop)
+    }
+
+    /// Does each chore with the values of the manual's pages. `sync` renders and applies both charts.
+    fn sync_chores(&self, writer: &Writer<'_>, sync: impl Fn(&[&str]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let manual = &Manual::open(self.client)?;
+        let [setting, volumes, account] = [SETTING, VOLUMES, ADD].map(|section| manual.write_values(section, "group"));
+        let (setting, volumes, account) = (setting?, volumes?, account?);
+        self.measure(
+            writer,
+            "a sync changed a setting and grew the volumes, without a restart",
+            || {
+                without_restart(self.client, || sync(&[&setting, &volumes]))?;
+                check_setting(writer)?;
+                check_volumes(self.client)
+            },
+        )?;
+        let [.., memory] = WITH_ROLLOUT;
+        let all = [&setting, &volumes, &account, memory];
+        self.measure(writer, "a sync changed the memory and added an account", || {
+            manual.run_block(ADD, 0, "")?;
+            sync(&all)?;
+            check_sizes(writer)
+        })?;
+        self.rotate_declared_password(manual, writer)?;
+        self.rotate_own_passwords(manual, writer, "a sync", || sync(&all))?;
+        self.report("top shows every site", check_top(manual))?;
+        Group(self.client).wait_until_protected()
     }
 
     fn settled_report(&self) -> anyhow::Result<String> {
