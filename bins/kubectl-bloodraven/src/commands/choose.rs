@@ -12,7 +12,7 @@ use bloodraven_types::annotation::{EMERGENCY_CHOICE, EMERGENCY_CONFIRM_STOPPED, 
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName, plugin};
+use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName, SiteState, plugin};
 use clap::Args;
 
 use crate::cluster::api::{ApiServer, GroupPatch, WriteOutcome};
@@ -125,6 +125,15 @@ pub(crate) fn validate_choice(group: &Group, site: &SiteName) -> anyhow::Result<
             bail!("{site} is a {role} site and is never promoted")
         }
         None => bail!("{} has no site {site}", group.key),
+    }
+    let surveyed = run.candidates.iter().find(|candidate| candidate.name == *site);
+    let is_down = surveyed.map_or_else(
+        || fitness::status_of(group, site).is_some_and(|status| status.state == SiteState::Unreachable),
+        |candidate| candidate.reason == Some(Unpromotable::Silent),
+    );
+    if is_down {
+        let explain = plugin!(group.key, "explain");
+        bail!("{site} does not respond. Start it, or choose the site that this command names: {explain}");
     }
     let lone = last_site::describe_lone_primary(group, site);
     let loss = match run.wait_reason {
@@ -296,7 +305,6 @@ async fn take_over(server: &ApiServer, options: &Choose, mut group: Group) -> an
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_types::SiteState;
     use bloodraven_types::enums::Durability;
     use serde_json::{Value, json};
 
@@ -395,5 +403,8 @@ mod tests {
         assert!(problem(&group, "ord").contains("never promoted"));
         assert!(problem(&group, "sjc").contains("no site sjc"));
         assert!(problem(&waiting_group("LeaseNotEnded"), "pdx").contains("LeaseNotEnded"));
+        let mut group = waiting_group("AckersSilent");
+        group.status.emergency.as_mut().unwrap().candidates[0].reason = Some(Unpromotable::Silent);
+        assert!(problem(&group, "iad").contains("iad does not respond"));
     }
 }

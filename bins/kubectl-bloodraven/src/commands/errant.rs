@@ -9,7 +9,7 @@ use bloodraven_group::fitness;
 use bloodraven_mysql::binlog::{PrintError, Printer};
 use bloodraven_mysql::keyring::LogFile;
 use bloodraven_ports::contain_panic;
-use bloodraven_types::SiteName;
+use bloodraven_types::{SiteName, SiteState};
 use clap::Args;
 
 use crate::cluster::api::ApiServer;
@@ -79,6 +79,9 @@ pub(crate) async fn run(server: &ApiServer, options: &Errant) -> anyhow::Result<
         };
         copy = download(server, &group, site, &saved.path).await.with_context(advice)?;
         Transactions::InFile(copy.path().to_owned())
+    } else if status.is_some_and(|status| status.state == SiteState::Unreachable) {
+        let problem = format!("{name} does not respond; start it, and run this command again");
+        return Ok(exit::report_error(exit::NOT_STARTED, &problem));
     } else {
         eprintln!(
             "the status shows no such transactions for {name}; a site is compared only while it and the primary respond"

@@ -85,7 +85,7 @@ pub(crate) async fn run(server: &ApiServer, plan: &str) -> anyhow::Result<u8> {
     }
     if !problems.is_empty() {
         let problem = format!(
-            "the chart was rendered without the cluster, and these values do not fit it:{}",
+            "nothing was changed, because these values do not fit what is installed:{}",
             problems.concat()
         );
         return Ok(report_error(exit::NOT_STARTED, &problem));

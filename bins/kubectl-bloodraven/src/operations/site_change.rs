@@ -65,7 +65,7 @@ pub(crate) fn resume(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     }
     let mut paused = fitness::annotations::paused_sites(group);
     let report = if fitness::is_paused(group, site) {
-        format!("{site} is resumed: its replication is started, unless it has an UNTIL condition")
+        format!("{site} is resumed, and the controllers manage its replication again")
     } else {
         find_site(group, site)?;
         format!("{site} is not paused")

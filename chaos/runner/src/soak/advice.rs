@@ -6,8 +6,11 @@ use bloodraven_types::command_line::NAMESPACE_FLAG;
 const PREFIX: &str = "kubectl bloodraven ";
 /// Suggested commands that the soak test does not run: they change nothing, need a MySQL administrator's password, or
 /// would confirm a data comparison that was never made.
-const IGNORED_VERBS: [&str; 7] = [
+const IGNORED_VERBS: [&str; 10] = [
     "status",
+    "top",
+    "errant",
+    "verify",
     "explain",
     "doctor",
     "runs",

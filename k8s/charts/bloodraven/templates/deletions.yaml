@@ -44,7 +44,7 @@ spec:
       {{- if eq $what "group" }}
       message: this is only a warning. A deleted group no longer fails over, and its writes stop once the primary's server or sidecar restarts
       messageExpression: >-
-        'this is only a warning, which an uninstall shows too: group ' + oldObject.metadata.name + ' will no longer fail over, and its writes stop once the server or the sidecar of its primary restarts'
+        'this is only a warning. Ignore it if you are uninstalling the release of the group; otherwise, group ' + oldObject.metadata.name + ' will no longer fail over, and its writes stop once the server or the sidecar of its primary restarts'
         + (has(oldObject.spec.dns) && !has(oldObject.spec.dns.rfc2136) ? '; external-dns removes ' + oldObject.spec.dns.hostname : '')
         + '. No data is deleted. Apply the group again, or follow "Remove Bloodraven" in k8s/docs/2-set-up/existing-servers.md'
       {{- else }}

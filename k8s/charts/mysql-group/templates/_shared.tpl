@@ -98,12 +98,13 @@ data: {{- toYaml $data | nindent 2 }}
 {{- end }}
 {{- end -}}
 
-{{/* Argo CD runs these objects as PreSync hooks. `kubectl apply` creates them with the others, whose pods wait for their Secrets. */}}
+{{/* Argo CD runs these objects as PreSync hooks. `kubectl apply` creates them with the others, whose pods wait for their Secrets. `hook` overrides their annotations. */}}
 {{- define "shared.presyncJob" -}}
 {{- $namespace := .root.Release.Namespace -}}
 {{- $plan := dict "secrets" .secrets "assumptions" (.assumptions | default list) | toJson -}}
 {{- $selector := dict "app.kubernetes.io/name" "bloodraven-presync" "app.kubernetes.io/instance" .root.Release.Name -}}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation" -}}
+{{- $hook = merge (dict) (.hook | default dict) $hook -}}
 {{- $metadata := dict "name" .job.name "labels" (merge (dict) $selector .labels) "annotations" $hook -}}
 {{- $rules := dict $namespace (list) -}}
 {{- range .secrets -}}

@@ -1,4 +1,4 @@
-{{- /* The generated Secrets. See _shared.tpl. */ -}}
+{{- /* The generated Secrets, and the checks that need the cluster. See _shared.tpl. */ -}}
 {{- $isolation := include "mysql-group.isolation" . | fromYaml -}}
 {{- $own := dict "bloodraven.shipstream.io/credentials-for" (include "mysql-group.group" .) -}}
 {{- /* Retained data still uses its passwords, and applications may trust the CA. */ -}}
@@ -39,3 +39,21 @@
 {{- $_ := set $job "securityContext" (include "mysql-group.podSecurityContext" (dict "root" . "id" 65532) | fromYaml) -}}
 {{- $assumptions := include "mysql-group.assumptions" . | fromYamlArray -}}
 {{- include "shared.secrets" (dict "root" . "labels" (include "mysql-group.labels" . | fromYaml) "secrets" $secrets "assumptions" $assumptions "job" $job) }}
+
+{{- if include "shared.hasCluster" . }}
+{{- /*
+A rollback renders nothing, so group.yaml cannot refuse it. The API server would refuse only the group, after Helm has taken a later
+site's files out of the other objects, and that site could not restart.
+*/}}
+{{- $group := list "shipstream.io/v1alpha1" "mysqlfailovergroups" (include "mysql-group.group" .) }}
+{{- $known := list }}
+{{- range $index := until (len .Values.sites | add1 | int) }}
+{{- $name := append $group (printf "/spec/sites/%d/name" $index) }}
+{{- $own := list }}
+{{- range $.Values.sites }}{{ $own = append $own (append $name .name) }}{{ end }}
+{{- $known = append $known (dict "when" $name "then" $own "problem" (printf "spec.sites[%d] was added after this revision; run helm upgrade with the earlier values and all sites instead" $index)) }}
+{{- end }}
+{{- $_ := set $job "name" (include "mysql-group.jobName" (dict "root" . "verb" "rollback")) }}
+{{- $hook := dict "helm.sh/hook" "pre-rollback" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- include "shared.presyncJob" (dict "root" . "labels" (include "mysql-group.labels" . | fromYaml) "secrets" (list) "assumptions" $known "job" $job "hook" $hook) }}
+{{- end }}

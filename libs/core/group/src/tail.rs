@@ -16,10 +16,10 @@ use crate::run::follow_up;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {
     /// A failover counts only if it had full knowledge of the acknowledgements.
-    #[error("no emergency failover that heard from enough acknowledgers has replaced a primary")]
+    #[error("no failover has proved that they were never confirmed to a client")]
     NoProof,
     /// They come from another server, or the site has been a replica since the failover.
-    #[error("they are not all the last commits of a primary that such a failover replaced")]
+    #[error("they are not all the last commits of a primary that a lossless failover replaced")]
     NotItsTail,
     /// The failover knowingly went on without some of them.
     #[error("some of them had reached another site, or were seen to be committed")]

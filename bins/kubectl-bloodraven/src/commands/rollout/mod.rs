@@ -23,7 +23,7 @@ use bloodraven_group::ownership::claim::{Claim, holder};
 use bloodraven_types::annotation::{ROLLING_OUT, ROTATING_KEYRING, VACATE_CACHE};
 use bloodraven_types::expiring;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState, kubectl};
+use bloodraven_types::{ConfigDuration, EventReason, Group, SiteName, SiteState, kubectl, plugin};
 use clap::Args;
 
 use self::cache_upgrade::Outcome;
@@ -229,8 +229,9 @@ async fn take_steps(server: &ApiServer, options: &Rollout, login: Option<&Admini
         };
         if step_start.elapsed() >= options.timeout {
             let problem = format!(
-                "no progress for {:?}: {reason}; if a pod does not start, read its log: {}",
+                "no progress for {:?}: {reason}; see: {}; if a pod does not start, read its log: {}",
                 options.timeout,
+                plugin!(snapshot.group.key, "explain"),
                 kubectl!(server.namespace(), "logs", "POD", "--all-containers")
             );
             return Ok(report_stop(exit::NOT_STARTED, &problem));

@@ -71,14 +71,14 @@ fn update_release(stored: &[u8], name: &str, entries: &Entries) -> anyhow::Resul
         return Ok(None);
     }
     *manifest = updated;
-    let mut compressed = GzEncoder::new(Vec::new(), flate2::Compression::best());
+    let mut compressed = GzEncoder::new(Vec::new(), flate2::Compression::default());
     compressed.write_all(&serde_json::to_vec(&release)?)?;
     Ok(Some(BASE64.encode(&compressed.finish()?).into_bytes()))
 }
 
 /// `None` for another object, and for a Secret that has the entries. The first line has the path of the template.
 fn update_document(text: &str, name: &str, entries: &Entries) -> Option<String> {
-    let (template, object) = text.split_once('\n')?;
+    let (template, object) = text.split_once('\n').filter(|_| text.contains(name))?;
     let before: Secret = serde_json::from_value(serde_saphyr::from_str(object).ok()?).ok()?;
     let mut secret = before.clone();
     secret.data.get_or_insert_default().extend(entries.clone());

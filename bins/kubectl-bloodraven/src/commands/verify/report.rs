@@ -157,6 +157,9 @@ impl<'a> Report<'a> {
                 println!("    {}", plugin!(self.group.key, "reclone", site, "--cold"));
             }
             EXIT_DIFFERENCES
+        } else if self.group.spec.has_one_site() {
+            println!("The group has one site, so there is nothing to compare.");
+            exit::SUCCESS
         } else if self.is_incomplete || compared.is_empty() {
             println!(
                 "No difference was found, but the comparison is incomplete ({}).",

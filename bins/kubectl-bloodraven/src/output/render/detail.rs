@@ -171,7 +171,11 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
     let mut cells = vec![
         site.name.to_string(),
         site.role.to_string(),
-        status.state.to_string(),
+        if fitness::is_paused(group, &site.name) {
+            format!("{},paused", status.state)
+        } else {
+            status.state.to_string()
+        },
         if replicates {
             running.to_owned()
         } else {

@@ -44,7 +44,7 @@ pub(crate) const fn explain_wait(reason: WaitReason) -> Explanation {
         ),
         WaitReason::PeerUnreadable => explanation(
             "a site that must be confirmed read-only is unreachable and might be writable",
-            "bring the site back online; a planned failover cannot proceed without it",
+            "bring the site back online; if it stays down, pause it with kubectl bloodraven pause, and the failover proceeds without it",
         ),
         WaitReason::TargetNotReady => explanation(
             "the target is not a healthy replica of the source, or its sidecar is not ready",
@@ -317,7 +317,7 @@ pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Expla
             "fix the applier error under Detail, or accept the loss by choosing another site",
         ),
         EmergencyWaitReason::AckersSilent => explanation(
-            "acknowledged writes may be missing, because the primary was alone or too few of its replicas respond, or a new primary could not commit",
+            "a site that is down may have the only copy of acknowledged writes, or is needed to acknowledge new ones",
             "bring one of the listed sites back online, or run the command under Detail",
         ),
         EmergencyWaitReason::InvalidGTID => explanation(

@@ -1,5 +1,6 @@
 //! Renders sites that are not replicating from the primary, with the next step for each.
 
+use bloodraven_group::fitness;
 use bloodraven_group::restore::deferred;
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
@@ -23,7 +24,12 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> Report {
         text.push_str(&format!("\nSite {} is not replicating\n", site.name));
         let mut rows = vec![("State", state), ("Why", why)];
         rows.extend(site.message.clone().map(|message| ("Detail", message)));
-        rows.push(("Next", next));
+        let resume =
+            fitness::is_paused(group, &site.name.as_str().into()).then(|| plugin!(group.key, "resume", &site.name));
+        rows.push((
+            "Next",
+            resume.map_or_default(|resume| format!("end its pause: {resume}; then ")) + &next,
+        ));
         text.push_fields(2, rows);
     }
     if let Some(reclone) = group.status.reclone.as_deref() {
@@ -45,7 +51,10 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> Report {
 fn explain_stopped_replication() -> (String, String) {
     (
         "replication cannot be configured or has stopped with an error".to_owned(),
-        "fix the error on that server; replication restarts automatically".to_owned(),
+        String::from(
+            "fix the error on that server; replication restarts automatically. After error 1032 or 1062 its data differs, and \
+             needs a reclone: k8s/docs/5-troubleshooting/broken-replica.md#replication-has-stopped",
+        ),
     )
 }
 

@@ -153,10 +153,15 @@ fn check_lone_primary(group: &Group, lost: &PrimaryLost) -> Result<(), Emergency
 /// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has
 /// stopped.
 pub fn missing_lease_wait(group: &Group, source: Option<&SiteName>) -> EmergencyWaiting {
+    let expected = if source.is_none() && group.status.lineage.is_empty() {
+        "no action is needed while a new group starts. Otherwise: "
+    } else {
+        ""
+    };
     EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseUnreachable,
         detail: format!(
-            "the group has no write Lease, so nothing proves that an unreachable site accepts no writes; start every server and sidecar that is down, \
+            "{expected}the group has no write Lease, so nothing proves that an unreachable site accepts no writes; start every server and sidecar that is down, \
              which loses nothing; or make sure that every unreachable \
              server is stopped or has its sidecar and guard, then {}",
             suggest_from_status(group, source)

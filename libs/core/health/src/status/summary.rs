@@ -253,10 +253,17 @@ fn ready_condition(group: &Group) -> ConditionState {
         .map(|(spec, _)| &spec.name)
         .collect();
     if behind.is_empty() {
+        let paused = sites
+            .iter()
+            .filter(|(spec, site)| spec.name != *primary && fitness::is_under_maintenance(&site.problems));
+        let except = match Vec::from_iter(paused.map(|(spec, _)| &spec.name)).as_slice() {
+            [] => String::new(),
+            paused => format!(", except those under maintenance: {}", format_site_list(paused)),
+        };
         return ConditionState {
             holds: true,
             reason: "TopologyPolled",
-            message: format!("\"{primary}\" {role} and all replicas replicate from it"),
+            message: format!("\"{primary}\" {role} and all replicas replicate from it{except}"),
         };
     }
     not(

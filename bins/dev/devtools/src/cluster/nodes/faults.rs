@@ -249,6 +249,15 @@ fn grow(bed: &Testbed<'_>) -> anyhow::Result<String> {
         bed.client.kubectl(&identity)? == before,
         "adding sites restarted the first one"
     );
+    let is_refused = bed.client.roll_back(GROUP).is_err();
+    let files = bed
+        .client
+        .kubectl(&["get", "configmap", &format!("servers-{GROUP}"), "-o=json"])?;
+    ensure!(
+        is_refused && files.contains("pdx.toml"),
+        "a rollback has taken the new sites' files"
+    );
+    bed.client.kubectl(&["delete", "jobs", &own])?;
     bed.cluster.power_off(node)?;
     clients.wait_for_writes()?;
     bed.wait_until_replaced(&site)?;

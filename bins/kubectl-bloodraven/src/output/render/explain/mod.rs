@@ -35,7 +35,7 @@ use super::waterfall::Waterfall;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::queries::{is_awaiting_probe, writable_sites};
 use crate::output::ending::RunResult;
-use crate::output::verdict::describe_overdue_phase;
+use crate::output::verdict::{Level, describe_overdue_phase, verdict};
 
 /// Whether to explain a planned failover that no longer affects the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,17 @@ pub(crate) fn explain(group: &Group, liveness: &Liveness, event: Option<&str>, n
     let (report, links) = explanation(group, liveness, event, PastRuns::Explain, now);
     let separator = if links.is_empty() { "" } else { "\n" };
     let links: Vec<String> = links.iter().map(|link| format!("Runbook: {link}\n")).collect();
-    format!("{report}{separator}{}", links.concat())
+    let health = verdict(group, liveness, now).health;
+    // The report is about failovers and replicas, and someone who asks may have another problem.
+    let heading = if health.level == Level::Healthy {
+        format!(
+            "{health}. If statements are slow, run: {}\n\n",
+            plugin!(group.key, "top")
+        )
+    } else {
+        String::new()
+    };
+    format!("{heading}{report}{separator}{}", links.concat())
 }
 
 /// The explanation, and the links to the relevant sections of the runbook.
@@ -417,7 +427,15 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
             "was promoted"
         };
         let state = format!("{lost}; {target} {outcome} {}", ago(result.completion_time, now));
-        let next = format!("find out why {source} was lost: {}", Section::FailedOver.link());
+        let mut next = format!("find out why {source} was lost: {}", Section::FailedOver.link());
+        if run.source_site != run.target_site
+            && waterfall
+                .as_ref()
+                .is_some_and(|found| found.run.lost_transaction_count != Some(0))
+        {
+            let errant = plugin!(group.key, "errant", source);
+            next += &format!("; when it is back, and before you reclone it, print the lost writes: {errant}");
+        }
         let why = if run.source_site == run.target_site {
             "the same site was made writable again"
         } else {

@@ -50,6 +50,12 @@ pub(super) fn without_writer(group: &Group, liveness: &Liveness, now: Timestamp)
         Some(_) | None => {}
     }
     if candidates(group).any(|site| state_of(group, &site.name) == SiteState::ReadOnly) {
+        if group.spec.has_one_site() {
+            return format!(
+                "wait; the server is made writable within seconds. If it is not: {}",
+                doctor(group)
+            );
+        }
         let next = "wait; an emergency failover starts within seconds, unless the replicas still hear from the primary";
         return format!("{next}. If none does: {}", doctor(group));
     }

@@ -176,6 +176,10 @@ impl<P: Ports, K: Sidecars> Repairer<P, K> {
     /// Emits one Event when a condition begins.
     async fn emit_event(&self, group: &Group, sight: &PrimaryState, wanted: &RepairDecision, memory: &mut PassState) {
         let told = match sight {
+            PrimaryState::TotalLoss if group.status.sites.iter().all(|site| site.last_seen.is_none()) => Some((
+                EventReason::TotalLossDetected,
+                "no site has responded yet, which is expected while a new group starts".to_owned(),
+            )),
             PrimaryState::TotalLoss => Some((EventReason::TotalLossDetected, "no site responds".to_owned())),
             PrimaryState::Present(_)
             | PrimaryState::Undecided

@@ -80,13 +80,18 @@ pub fn explain_inaction(group: &Group, site: &SiteName) -> Option<String> {
             format!("the last attempt failed, and the next begins at {time}: {message}")
         }
     };
-    let command = match &request.consent {
-        RecloneConsent::GtidPrefix(prefix) => plugin!(group.key, "reclone", site, "--gtid-prefix", prefix),
-        RecloneConsent::Group(_) => plugin!(group.key, "reclone", site, "--cold"),
+    let advice = match &request.consent {
+        RecloneConsent::GtidPrefix(prefix) => format!(
+            "first save the transactions that only this site has: {}; then, to discard its data, run: {}",
+            plugin!(group.key, "errant", site),
+            plugin!(group.key, "reclone", site, "--gtid-prefix", prefix)
+        ),
+        RecloneConsent::Group(_) => format!(
+            "to discard its data, run: {}",
+            plugin!(group.key, "reclone", site, "--cold")
+        ),
     };
-    Some(format!(
-        "not recloned automatically, because {why}; to discard its data, run: {command}"
-    ))
+    Some(format!("not recloned automatically, because {why}; {advice}"))
 }
 
 /// The end of the backoff after a failure.
