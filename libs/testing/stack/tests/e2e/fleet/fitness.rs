@@ -60,6 +60,8 @@ async fn an_emergency_failover_does_not_promote_a_filtered_site_automatically() 
 
     wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::IncomparableCandidates, "app.ord%").await?;
     assert_eq!(writable_sites(&stack).await?, [""; 0]);
+    // The survey reads the filter itself, but the Event follows the status, which may lag by one inspection.
+    wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     run(&stack, "choose orders pdx --accept-loss").await?;
     wait_for_promotion(&stack, PDX).await?;
     wait_for_event(&stack, "DataLossDetected", "despite ReplicationFilter")
