@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! enums of libs/core/types (each variant's doc comment is its meaning)    ┐
-//! sources of the deployed crates: metrics, annotations, log lines    ┴─► k8s/docs/6-reference/status.md
+//! sources of the deployed crates: metrics, annotations, log lines    ┴─► k8s/reference.md
 //! ```
 //!
 //! Generation fails on a value that no deployed binary produces, because users would look for it in vain.
@@ -33,7 +33,7 @@ use crate::drift::write_or_compare;
 use crate::files::Files;
 
 /// The generated file.
-const FILE: &str = "k8s/docs/6-reference/status.md";
+const FILE: &str = "k8s/reference.md";
 /// Prefixes of the project's internal rule IDs, which mean nothing to users.
 const OWN_IDS: [&str; 5] = ["PF-", "X-", "SB-", "report ", "B"];
 

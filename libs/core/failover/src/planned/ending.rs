@@ -103,7 +103,7 @@ fn is_own_claim(claim: &ClaimStatus, run_id: &str) -> bool {
     claim.kind == Some(ClaimKind::PlannedFailover) && claim.holder.as_deref() == Some(run_id)
 }
 
-/// Merges the warnings on the record with those of the final step, in the order of `k8s/docs/6-reference/status.md`.
+/// Merges the warnings on the record with those of the final step, in the order of `k8s/reference.md`.
 pub(super) fn merge_warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warning>) -> Vec<Warning> {
     let mut warnings = of_end;
     warnings.extend(run.fence.iter().flat_map(|fence| &fence.warnings));

@@ -18,7 +18,7 @@ macro_rules! vocabulary {
         }
 
         impl $name {
-            /// Every value, in the order of `k8s/docs/6-reference/status.md`.
+            /// Every value, in the order of `k8s/reference.md`.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
             /// The value used in the API.
