@@ -60,7 +60,7 @@ impl ApiServer {
             .clone()
             .unwrap_or_else(|| config.default_namespace.clone());
         let address = config.cluster_url.to_string();
-        let client = Client::try_from(config).context("creating the API client")?;
+        let client = bloodraven_kubernetes::create_client(config).context("creating the API client")?;
         Ok(Self {
             address: address.trim_end_matches('/').to_owned(),
             ..Self::new(client, namespace)

@@ -5,8 +5,15 @@ use std::time::Duration;
 
 use bloodraven_types::requirements::{KUBERNETES, Version};
 use http::header::USER_AGENT;
+use hyper_timeout::TimeoutConnector;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kube::client::ConfigExt as _;
+use kube::client::retry::RetryPolicy;
 use kube::config::{InferConfigError, KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
+use tower::retry::RetryLayer;
+use tower::{BoxError, ServiceBuilder};
 
 /// Timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,10 +77,44 @@ pub async fn connect(options: &ConnectOptions) -> Result<Client, ConnectError> {
         config.headers.push((USER_AGENT, program));
     }
     let server = config.cluster_url.to_string();
-    Client::try_from(config).map_err(|source| ConnectError::Client {
+    create_client(config).map_err(|source| ConnectError::Client {
         server,
         source: Box::new(source),
     })
+}
+
+/// Like [`Client::try_from`], whose sockets lack `TCP_NODELAY`. The first request of each connection would wait 40 ms for a delayed
+/// acknowledgement, also within a failover.
+///
+/// # Errors
+/// Fails if the credentials or certificates are invalid.
+pub fn create_client(config: Config) -> Result<Client, kube::Error> {
+    if config.proxy_url.is_some() {
+        return Client::try_from(config);
+    }
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    let mut connector = TimeoutConnector::new(config.rustls_https_connector_with_connector(tcp)?);
+    connector.set_connect_timeout(config.connect_timeout);
+    connector.set_read_timeout(config.read_timeout);
+    connector.set_write_timeout(config.write_timeout);
+    connector.set_reset_reader_on_write(config.reset_reader_on_write);
+    let pool = legacy::Builder::new(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .build(connector);
+    let service = ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(
+            config
+                .default_retry
+                .then(|| RetryLayer::new(RetryPolicy::server_retry())),
+        )
+        .option_layer(config.auth_layer()?)
+        .layer(config.extra_headers_layer()?)
+        .map_err(BoxError::from)
+        .service(pool);
+    Ok(Client::new(service, config.default_namespace))
 }
 
 /// Returns a warning about features that the API server's version lacks, or `None` if it lacks none or does not

@@ -43,7 +43,7 @@ mod watch;
 mod watch_api;
 
 pub use cache::{KubernetesCaches, PasswordError};
-pub use connect::{ConnectError, ConnectOptions, connect, version_hint};
+pub use connect::{ConnectError, ConnectOptions, connect, create_client, version_hint};
 pub use group_secrets::KubernetesSecrets;
 pub use holds::{KubernetesHolds, watch_holds};
 pub use jobs::{JobState, KubernetesJobs};
