@@ -62,19 +62,29 @@ pub(crate) struct Doctor {
 /// Runs the checks and prints the findings.
 pub(crate) async fn run(server: &ApiServer, options: &Doctor) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
-    let mut variables = Vec::new();
-    let mut found = check_servers(server, &group, options, &mut variables).await?;
-    found.extend(source::for_doctor(server, &group, options.source_address.as_deref(), &variables).await);
-    let objects = read_related_objects(server, &group).await;
+    // A prompt for the password would hold up the other checks, which have time limits.
+    let login = passwords::administrator_credentials(server, &group, &options.access).await?;
+    let servers = async {
+        let mut variables = Vec::new();
+        let mut found = check_servers(server, &group, options, login, &mut variables).await?;
+        found.extend(source::for_doctor(server, &group, options.source_address.as_deref(), &variables).await);
+        anyhow::Ok(found)
+    };
+    let (found, objects, (exposure, skipped), restarts) = tokio::join!(
+        Box::pin(servers),
+        Box::pin(read_related_objects(server, &group)),
+        Box::pin(exposure::read(server, &group)),
+        Box::pin(check_restarts(server, &group)),
+    );
+    let mut found = found?;
     found.extend(without_repeated_problems(
         judge_group(&group, &objects, clock::now()),
         &found,
     ));
     found.extend(check_backups_exist(&group));
-    let (exposure, skipped) = exposure::read(server, &group).await;
     found.extend(check_exposure(&group, &exposure));
     found.extend(skipped.into_iter().map(Finding::skipped));
-    found.extend(check_restarts(server, &group).await);
+    found.extend(restarts);
     let found = sort_by_severity(found);
     match options.output {
         Output::Table | Output::Wide => print!("{}", render::findings(&found)),
@@ -92,9 +102,10 @@ async fn check_servers(
     server: &ApiServer,
     group: &Group,
     options: &Doctor,
+    login: Option<passwords::Administrator>,
     variables: &mut Vec<ServerFacts>,
 ) -> anyhow::Result<Vec<Finding>> {
-    let Some(login) = passwords::administrator_credentials(server, group, &options.access).await? else {
+    let Some(login) = login else {
         let detail = "the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
         let fix = "pass a MySQL administrator's credentials with --user or --secret";
         return Ok(vec![Finding::skipped(detail).with_fix(fix)]);

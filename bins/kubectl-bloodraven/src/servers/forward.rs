@@ -6,20 +6,27 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, ensure};
+use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
-use tokio::io::{AsyncRead, AsyncWrite};
+use kube::core::Request;
+use kube::{Client, Resource as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio_tungstenite::tungstenite::{self, Bytes, Message};
 
+use super::client::KEEPALIVE_INTERVAL;
 use super::locate::PodPort;
 use crate::cluster::api::ApiServer;
 use crate::cluster::failure::root_cause;
 
 /// `403 Forbidden`.
 const FORBIDDEN: u16 = 403;
+/// The first byte of a message. The only other channel carries the container runtime's error.
+const DATA_CHANNEL: u8 = 0;
+const MESSAGE_BYTES: usize = 32 << 10;
 
 /// A forwarded port. Dropping it closes the listener.
 #[derive(Debug)]
@@ -36,10 +43,9 @@ impl Forward {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.context("listening on 127.0.0.1")?;
         let (failures, last_failure) = watch::channel(None);
-        let api = Api::namespaced(server.client(), &remote.namespace);
         Ok(Self {
             local: listener.local_addr()?,
-            listener: tokio::spawn(accept_connections(listener, api, remote.clone(), failures)),
+            listener: tokio::spawn(accept_connections(listener, server.client(), remote.clone(), failures)),
             remote,
             last_failure,
         })
@@ -59,42 +65,79 @@ impl Drop for Forward {
 
 async fn accept_connections(
     listener: TcpListener,
-    api: Api<Pod>,
+    client: Client,
     remote: PodPort,
     failures: watch::Sender<Option<String>>,
 ) {
     while let Ok((mut connection, _)) = listener.accept().await {
-        let (api, remote, failures) = (api.clone(), remote.clone(), failures.clone());
+        let (client, remote, failures) = (client.clone(), remote.clone(), failures.clone());
         tokio::spawn(async move {
             // The connection stays open until the failure is recorded, so the reader cannot miss the failure.
-            if let Err(error) = forward_connection(&api, &remote, &mut connection).await {
+            if let Err(error) = forward_connection(&client, &remote, &mut connection).await {
                 failures.send_replace(Some(format!("{error:#}")));
             }
         });
     }
 }
 
-async fn forward_connection(api: &Api<Pod>, remote: &PodPort, connection: &mut TcpStream) -> anyhow::Result<()> {
+async fn forward_connection(client: &Client, remote: &PodPort, connection: &mut TcpStream) -> anyhow::Result<()> {
     connection.set_nodelay(true)?;
-    let opened = api.portforward(&remote.pod, &[remote.port]).await;
-    let mut tunnel = opened.map_err(|error| explain_refusal(&error, remote))?;
-    let channels = tunnel.take_stream(remote.port).zip(tunnel.take_error(remote.port));
-    let (mut stream, pod_error) = channels.context("the tunnel lacks the requested port")?;
-    relay(connection, &mut stream, pod_error).await
+    let request = Request::new(Pod::url_path(&(), Some(&remote.namespace))).portforward(&remote.pod, &[remote.port])?;
+    let opened = client.connect(request).await;
+    relay(
+        connection,
+        opened.map_err(|error| explain_refusal(&error, remote))?.into_stream(),
+    )
+    .await
 }
 
-/// Copies data in both directions until both ends close, or the container runtime reports an error.
+/// Copies data in both directions until one end closes, or the container runtime reports an error.
+///
+/// The library's own relay sends no pings, so a load balancer would close the tunnel during a long statement.
 async fn relay(
     local: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    remote: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    pod_error: impl Future<Output = Option<String>>,
+    tunnel: impl Stream<Item = tungstenite::Result<Message>> + Sink<Message>,
 ) -> anyhow::Result<()> {
-    tokio::select! {
-        // The runtime reports an error and then closes the stream. Copying the close first would hide the error.
-        biased;
-        Some(message) = pod_error => bail!(message),
+    let ((mut reader, mut writer), (mut sink, mut stream)) = (tokio::io::split(local), tunnel.split());
+    let upload = async {
+        loop {
+            let mut data = Vec::with_capacity(MESSAGE_BYTES);
+            data.push(DATA_CHANNEL);
+            let message = match tokio::time::timeout(KEEPALIVE_INTERVAL, reader.read_buf(&mut data)).await {
+                Ok(Ok(1..)) => Message::binary(data),
+                Ok(Ok(0) | Err(_)) => return drop(sink.close().await),
+                Err(_) => Message::Ping(Bytes::new()),
+            };
+            if sink.send(message).await.is_err() {
+                // The pod's last messages may say why.
+                std::future::pending::<()>().await;
+            }
+        }
+    };
+    let download = async {
+        let mut announced = Vec::new();
         // Either end reports a broken connection itself.
-        _ = tokio::io::copy_bidirectional(local, remote) => Ok(()),
+        while let Some(Ok(message)) = stream.next().await {
+            let Message::Binary(bytes) = message else { continue };
+            let Some((&channel, data)) = bytes.split_first().filter(|(_, data)| !data.is_empty()) else {
+                continue;
+            };
+            // The first message of each channel only repeats the port.
+            if !announced.contains(&channel) {
+                announced.push(channel);
+                continue;
+            }
+            ensure!(channel == DATA_CHANNEL, "{}", String::from_utf8_lossy(data));
+            if writer.write_all(data).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        result = download => result,
+        () = upload => Ok(()),
     }
 }
 
@@ -111,7 +154,9 @@ fn explain_refusal(error: &kube::Error, remote: &PodPort) -> anyhow::Error {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::io::{DuplexStream, duplex};
+    use tokio_tungstenite::WebSocketStream;
+    use tungstenite::protocol::Role;
 
     use super::*;
     use crate::cluster::mock::{api_server, error_response};
@@ -137,27 +182,39 @@ mod tests {
         assert!(failure.contains("pods/portforward in namespace shop"), "{failure}");
     }
 
-    /// Data and the end of the stream pass in both directions, also after the error channel has closed.
-    #[tokio::test]
-    async fn data_is_relayed_both_ways() {
-        let ((mut client, mut local), (mut remote, mut pod)) = (duplex(64), duplex(64));
-        for (end, text) in [(&mut client, "login"), (&mut pod, "greeting")] {
-            end.write_all(text.as_bytes()).await.unwrap();
-            end.shutdown().await.unwrap();
+    /// Both ends of a tunnel in which the pod has announced its port.
+    async fn open_tunnel() -> (WebSocketStream<DuplexStream>, WebSocketStream<DuplexStream>) {
+        let (near, far) = duplex(1024);
+        let mut pod = WebSocketStream::from_raw_socket(far, Role::Server, None).await;
+        for channel in [0, 1] {
+            pod.send(Message::binary(vec![channel, 0xea, 0x0c])).await.unwrap();
         }
-        relay(&mut local, &mut remote, async { None }).await.unwrap();
-        for (end, expected) in [(&mut client, "greeting"), (&mut pod, "login")] {
-            let mut received = String::new();
-            end.read_to_string(&mut received).await.unwrap();
-            assert_eq!(received, expected);
-        }
+        (WebSocketStream::from_raw_socket(near, Role::Client, None).await, pod)
     }
 
-    /// The container runtime's error is returned even if both streams have already closed.
+    /// Data passes in both directions, an idle tunnel carries pings, and the client's end closes it.
+    #[tokio::test(start_paused = true)]
+    async fn data_is_relayed_and_an_idle_tunnel_stays_in_use() {
+        let ((mut client, mut local), (tunnel, mut pod)) = (duplex(64), open_tunnel().await);
+        let ends = async {
+            pod.send(Message::binary(&b"\0hi"[..])).await.unwrap();
+            assert_eq!(client.read_u16().await.unwrap().to_be_bytes(), *b"hi");
+            client.write_all(b"login").await.unwrap();
+            assert_eq!(pod.next().await.unwrap().unwrap(), Message::binary(&b"\0login"[..]));
+            assert!(pod.next().await.unwrap().unwrap().is_ping());
+            drop(client);
+            assert!(pod.next().await.unwrap().unwrap().is_close());
+        };
+        tokio::join!(relay(&mut local, tunnel), ends).0.unwrap();
+    }
+
+    /// The container runtime's error is returned even if both ends have already closed.
     #[tokio::test]
     async fn an_error_in_the_pod_is_returned() {
-        let (mut local, mut remote) = (duplex(64).0, duplex(64).0);
-        let relayed = relay(&mut local, &mut remote, async { Some("connection refused".to_owned()) }).await;
+        let (tunnel, mut pod) = open_tunnel().await;
+        pod.send(Message::binary(&b"\x01connection refused"[..])).await.unwrap();
+        drop(pod);
+        let relayed = relay(&mut duplex(64).0, tunnel).await;
         assert_eq!(relayed.unwrap_err().to_string(), "connection refused");
     }
 }
