@@ -26,6 +26,7 @@ mod proxy;
 mod rsa;
 mod session;
 mod shared;
+mod shedding;
 mod survey;
 mod surveyor;
 mod tls;

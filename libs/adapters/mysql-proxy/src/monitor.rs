@@ -128,15 +128,21 @@ async fn send_reports(
 ) -> Result<(), Error> {
     let mut reported: Option<Instant> = None;
     loop {
-        let is_holding = shared.view.borrow().is_holding;
+        let view = shared.view.borrow().clone();
         let attachments = shared.attachments(generation);
-        if is_holding && attachments.is_empty() {
+        if view.is_holding && attachments.is_empty() {
             return Ok(());
         }
+        let is_holding = view.is_holding || view.is_shedding;
         let survey = shared.survey.borrow().clone();
         if let Some(survey) = survey.filter(|_| reported.is_none_or(|at| at.elapsed() >= HOLDING_REPORT_INTERVAL)) {
             reported = Some(Instant::now());
-            publish(server, &report(shared, &attachments, &survey, is_holding)).await?;
+            let report = ProxyReport {
+                is_holding,
+                is_late: view.is_shedding || view.late_grace_end.is_some_and(|end| Instant::now() < end),
+                pinned: list_pinned(shared, &attachments, &survey, is_holding),
+            };
+            publish(server, &report).await?;
             if !is_holding {
                 publish_former_ids(shared, server, published_ids).await?;
             }
@@ -206,7 +212,12 @@ async fn publish_former_ids(
 }
 
 /// Names each pinned session by its oldest obstacle. During a hold, every session that is still attached is named.
-fn report(shared: &Shared, attachments: &[Arc<Attachment>], survey: &Survey, is_holding: bool) -> ProxyReport {
+fn list_pinned(
+    shared: &Shared,
+    attachments: &[Arc<Attachment>],
+    survey: &Survey,
+    is_holding: bool,
+) -> Vec<PinnedSession> {
     let describe = |attachment: &Arc<Attachment>| {
         let status = *lock(&attachment.status);
         // A hold would close this session, so admission need not wait for it.
@@ -234,7 +245,7 @@ fn report(shared: &Shared, attachments: &[Arc<Attachment>], survey: &Survey, is_
     let mut pinned: Vec<PinnedSession> = attachments.iter().filter_map(describe).collect();
     pinned.sort_by_key(|session| (Reverse(session.seconds), session.id));
     metric::set_pinned(pinned.partition_point(|session| session.seconds > 0));
-    ProxyReport { is_holding, pinned }
+    pinned
 }
 
 async fn publish(server: &mut Upstream, report: &ProxyReport) -> Result<(), Error> {

@@ -17,7 +17,7 @@ use crate::session::{self, FIRST_ID};
 use crate::shared::{Drain, Shared, View, nested};
 use crate::tls::TlsError;
 use crate::wire::Wire;
-use crate::{metric, monitor};
+use crate::{metric, monitor, shedding};
 
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const PASSWORD_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -143,13 +143,21 @@ async fn follow_routes(shared: Arc<Shared>, mut routes: watch::Receiver<Route>) 
     loop {
         let route = routes.borrow_and_update().clone();
         shared.login_checks.reset();
-        shared.view.send_modify(|view| apply_route(view, &route));
-        metric::set_holding(shared.view.borrow().open_primary().is_none());
-        shared.wake_monitor.notify_one();
+        let is_shedding = matches!(route, Route::Switching { .. })
+            && !shared.view.borrow().is_holding
+            && shedding::is_needed(&shared);
+        change_view(&shared, |view| apply_route(view, &route, is_shedding));
         // If the API server or the fencer is down, the run stalls while its source may still be writable. Sessions
         // return to it before their hold expires. They verify that it is writable, and otherwise keep waiting.
         let give_up = async {
             if let Route::Switching { fence_grace } = route {
+                if is_shedding {
+                    shedding::finish(&shared).await;
+                    change_view(&shared, |view| {
+                        apply_route(view, &route, false);
+                        view.late_grace_end = Some(Instant::now() + fence_grace);
+                    });
+                }
                 let limit = shared.options.hold_timeout * 3 / 4;
                 // The transactions of released sessions get the second half of the grace period to finish.
                 let releases = timeout(limit.min(fence_grace / 2), nested::resolve_stalls(&shared));
@@ -166,8 +174,15 @@ async fn follow_routes(shared: Arc<Shared>, mut routes: watch::Receiver<Route>) 
     }
 }
 
-fn apply_route(view: &mut View, route: &Route) {
-    view.is_holding = matches!(route, Route::Switching { .. });
+fn change_view(shared: &Shared, change: impl FnOnce(&mut View)) {
+    shared.view.send_modify(change);
+    metric::set_holding(shared.view.borrow().open_primary().is_none());
+    shared.wake_monitor.notify_one();
+}
+
+fn apply_route(view: &mut View, route: &Route, is_shedding: bool) {
+    view.is_holding = matches!(route, Route::Switching { .. }) && !is_shedding;
+    (view.is_shedding, view.late_grace_end) = (is_shedding, None);
     let next = match route {
         Route::Switching { .. } => return,
         Route::Primary(primary) => Some(primary),

@@ -31,6 +31,8 @@ const MAX_IDLE_LOGINS: usize = 2;
 /// Limits the sessions that save or restore their state at once. Thousands of runnable threads would starve the
 /// server's other clients, including the sidecar.
 const MAX_SAVES: usize = 128;
+/// The same before a hold, when the other sessions still compete for the server.
+const MAX_SHEDDING: usize = 32;
 
 /// What the sessions must do now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +45,10 @@ pub(crate) struct View {
     pub(crate) generation: u64,
     /// Whether sessions must detach at their next boundary.
     pub(crate) is_holding: bool,
+    /// Whether idle sessions must detach, before a hold.
+    pub(crate) is_shedding: bool,
+    /// When `fenceGrace` ends for a hold that has begun late, because of that.
+    pub(crate) late_grace_end: Option<Instant>,
     pub(crate) drain: Drain,
 }
 
@@ -108,6 +114,7 @@ pub(crate) struct Shared {
     pub(crate) logins: Semaphore,
     pub(crate) idle_logins: Semaphore,
     pub(crate) saves: Semaphore,
+    pub(crate) shedding: Semaphore,
     pub(crate) held: HeldSessions,
     pub(crate) budget: Budget,
     pub(crate) former_ids: FormerIds,
@@ -137,6 +144,7 @@ impl Shared {
             logins: Semaphore::new(MAX_LOGINS),
             idle_logins: Semaphore::new(MAX_IDLE_LOGINS),
             saves: Semaphore::new(MAX_SAVES),
+            shedding: Semaphore::new(MAX_SHEDDING),
             held: HeldSessions::default(),
             attachments: Mutex::default(),
         })

@@ -36,6 +36,8 @@ pub struct RegisteredProxy {
 pub struct ProxyReport {
     /// Whether the proxy is pausing its sessions for a planned failover.
     pub is_holding: bool,
+    /// Whether its clients have yet to pause for `fenceGrace`, because it has moved its idle sessions first.
+    pub is_late: bool,
     /// The sessions, longest pinned first.
     pub pinned: Vec<PinnedSession>,
 }
@@ -54,14 +56,15 @@ pub struct PinnedSession {
 }
 
 impl ProxyReport {
-    /// The proxy's state on the first line, then a line of tab-separated fields for each session.
+    /// The proxy's state on the first line, then a line of tab-separated fields for each session, and `late` if it is.
     pub fn encode(&self) -> String {
         let state = if self.is_holding { "holding" } else { "serving" };
         let sessions = self.pinned.iter().take(MAX_REPORTED_SESSIONS).map(|session| {
             let (user, what) = (sanitize(&session.user), sanitize(&session.what));
             format!("\n{}\t{}\t{user}\t{what}", session.id, session.seconds)
         });
-        std::iter::once(state.to_owned()).chain(sessions).collect()
+        let late = self.is_late.then(|| "\nlate".to_owned());
+        std::iter::once(state.to_owned()).chain(sessions).chain(late).collect()
     }
 
     /// Reads [`Self::encode`]'s format. Lines and fields that a later release may add are ignored.
@@ -78,6 +81,7 @@ impl ProxyReport {
         let mut lines = text.lines();
         Self {
             is_holding: lines.next() == Some("holding"),
+            is_late: text.lines().any(|line| line == "late"),
             pinned: lines.filter_map(session).take(MAX_REPORTED_SESSIONS).collect(),
         }
     }

@@ -140,6 +140,12 @@ impl Backend {
         }
     }
 
+    /// The earliest time and the generation of a survey with which the session could detach. `None` if it needs a ping first.
+    pub(super) fn survey_to_detach(&self) -> Option<(Instant, u64)> {
+        let link = self.link.as_ref().filter(|_| !self.state.needs_ping())?;
+        Some((self.changed, link.generation()))
+    }
+
     /// Updates the monitor's information before a command that arrived at `now`.
     pub(super) fn start_command(&mut self, now: Instant) {
         let Some(link) = &self.link else { return };

@@ -40,14 +40,13 @@ use crate::error::{Error, UNKNOWN_COMMAND};
 use crate::login_checks::Verdict;
 use crate::metric;
 use crate::shared::{Drain, Shared, View, superseded};
+use crate::shedding::IDLE_TIME;
 use crate::wire::Wire;
 
 /// How long an idle session stays attached during a hold, in case its next statement reads `ROW_COUNT()` or the like.
 const LINGER: Duration = Duration::from_millis(10);
 /// The same, if such a statement is likely.
 const EXPECTANT_LINGER: Duration = Duration::from_millis(200);
-/// A session counts as idle after this time.
-const IDLE_TIME: Duration = Duration::from_secs(1);
 /// A shutdown serves the pings of a younger session, since some drivers treat the first one as part of connecting.
 const SETUP_TIME: Duration = Duration::from_secs(1);
 /// Idle sessions attach this long after a failover, when the clients that were waiting have resumed.
@@ -141,6 +140,8 @@ struct Session<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Chore {
     Detach,
+    /// A step towards detaching, before a hold.
+    Shed,
     Ping,
     Attach,
     Evict,
@@ -201,6 +202,8 @@ impl Session<'_> {
         if link.is_some() && view.is_holding && !self.has_tried_to_detach && (!is_pinned || state.needs_ping()) {
             let is_expectant = self.reads_diagnostics || state.has_warnings;
             after(if is_expectant { EXPECTANT_LINGER } else { LINGER }, Chore::Detach)
+        } else if link.is_some() && view.is_shedding && !self.has_tried_to_detach && !is_pinned {
+            after(IDLE_TIME, Chore::Shed)
         } else if link.is_some() && state.needs_ping() && (is_pinned || state.ending == Ending::Error) {
             after(IDLE_TIME, Chore::Ping)
         } else if !is_pinned && view.drain == Drain::All {
@@ -210,7 +213,7 @@ impl Session<'_> {
             && self.backend.is_pinned()
         {
             after(limit, Chore::Evict)
-        } else if link.is_none() && view.open_primary().is_some() {
+        } else if link.is_none() && view.open_primary().is_some() && !view.is_shedding {
             // An attached session is subject to `wait_timeout` and `KILL`, and outlives a change of its password.
             self.next_idle_login.map(|at| (at, Chore::Attach))
         } else {
@@ -226,13 +229,20 @@ impl Session<'_> {
             if chore.is_some_and(|(at, chore)| chore == Chore::Close && at <= Instant::now()) {
                 return Ok(None);
             }
+            let survey = self.backend.survey_to_detach();
+            // A command interrupts these waits, unlike the chore.
             let due = async {
                 let (at, chore) = chore?;
                 sleep_until(at).await;
-                let permit = if chore == Chore::Attach {
-                    shared.idle_logins.acquire().await.ok()
-                } else {
-                    None
+                let permit = match chore {
+                    Chore::Attach => shared.idle_logins.acquire().await.ok(),
+                    Chore::Shed => {
+                        if let Some((since, generation)) = survey {
+                            Box::pin(shared.complete_survey_since(since, generation)).await;
+                        }
+                        shared.shedding.acquire().await.ok()
+                    }
+                    Chore::Detach | Chore::Ping | Chore::Evict | Chore::Close => None,
                 };
                 Some((chore, permit))
             };
@@ -262,9 +272,10 @@ impl Session<'_> {
 
     async fn do_chore(&mut self, chore: Chore) -> Result<(), Error> {
         match chore {
-            Chore::Detach | Chore::Ping => {
-                self.has_tried_to_detach = chore == Chore::Detach;
-                self.backend.settle(chore == Chore::Detach).await?;
+            Chore::Detach | Chore::Shed | Chore::Ping => {
+                self.has_tried_to_detach =
+                    chore == Chore::Detach || chore == Chore::Shed && !self.backend.state.needs_ping();
+                self.backend.settle(self.has_tried_to_detach).await?;
             }
             Chore::Attach => {
                 if let Err(error) = self.backend.try_attach(false, None).await {

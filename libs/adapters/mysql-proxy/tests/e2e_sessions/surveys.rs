@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_ports::DatabaseSession as _;
 use mysql_async::Conn;
 
-use crate::fixture::{Fixture, eventually, run, value};
+use crate::fixture::{Fixture, SWITCHING, eventually, run, value};
 use crate::raw::Raw;
 
 const REGISTRATION: &str = "SELECT IS_USED_LOCK('bloodraven.proxy.0')";
@@ -167,4 +167,40 @@ async fn a_slow_survey_does_not_undo_a_kill() {
     )
     .await;
     client.wait_until_closed().await;
+}
+
+/// While many idle sessions wait to be saved, a client's statements run and the fencer is asked for more time. All sessions then
+/// move with their state.
+#[tokio::test(flavor = "multi_thread")]
+async fn many_idle_sessions_are_saved_before_the_others_pause() {
+    let mut fixture = Fixture::start("proxy-shedding").await;
+    for site in fixture.sites {
+        let mut root = fixture.lab.mysql(site).await.unwrap();
+        run(&mut root, "SET GLOBAL max_connections = 400").await;
+    }
+    fixture.proxy = fixture.add_proxy(|options| options.max_connections = 300).await;
+    let mut idle = Vec::new();
+    for number in 0..250 {
+        idle.push(fixture.client(&format!("SET @state = {number}; SELECT 1")).await);
+    }
+    fixture.wait_for_sessions(250, "user = 'app' AND time > 2").await;
+    let (mut active, mut fencer) = (fixture.client("").await, fixture.controller().await);
+    // No session can be saved without a survey.
+    let mut blocker = fixture.root().await;
+    run(&mut blocker, "LOCK TABLES performance_schema.setup_consumers WRITE").await;
+    fixture.route.send_replace(SWITCHING);
+    eventually(async || {
+        run(&mut active, "INSERT INTO t (n) VALUES (1)").await;
+        let proxies = fencer.proxy_reports().await.unwrap();
+        let is_late = proxies
+            .iter()
+            .any(|proxy| proxy.report.is_holding && proxy.report.is_late);
+        is_late.then_some(()).ok_or_else(|| format!("{proxies:?}"))
+    })
+    .await;
+    run(&mut blocker, "UNLOCK TABLES").await;
+    fixture.switch().await;
+    for (number, session) in idle.iter_mut().enumerate() {
+        assert_eq!(value::<usize>(session, "SELECT @state").await, number);
+    }
 }

@@ -16,20 +16,27 @@ use bloodraven_types::session::NamedSession;
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A proxy reports ten times a second during a hold. An older report is that of a frozen or unreachable proxy.
 const HOLDING_REPORT_MAX_AGE: Duration = Duration::from_millis(800);
+/// Reading the reports takes the server a good part of this while it has thousands of sessions.
+const LATE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A proxy reports once a second outside a hold.
 const REPORT_MAX_AGE: Duration = Duration::from_secs(3);
 
-/// Waits until every proxy has paused its sessions, at most until the monotonic time `end`. Returns the sessions that
-/// live proxies could not pause.
+/// Waits until every proxy has paused its sessions, until the monotonic time `end`, or `latest` for one that began late.
+/// Returns the sessions that live proxies could not pause.
 pub(crate) async fn wait_for_hold(
     session: &mut impl DatabaseSession,
     clock: &impl Clock,
-    end: Duration,
+    mut end: Duration,
+    latest: Duration,
 ) -> Result<Vec<NamedSession>, DatabaseError> {
     while session.has_proxies().await? {
-        if clock.monotonic() >= end {
+        if clock.monotonic() >= end.min(latest) {
             let (live, others): (Vec<_>, Vec<_>) = (session.proxy_reports().await?.into_iter())
                 .partition(|proxy| proxy.report.is_holding && proxy.age <= HOLDING_REPORT_MAX_AGE);
+            if clock.monotonic() < latest && live.iter().any(|proxy| proxy.report.is_late) {
+                end = clock.monotonic() + LATE_POLL_INTERVAL;
+                continue;
+            }
             if !others.is_empty() {
                 tracing::warn!(site = %session.address().site, "a proxy did not respond within fenceGrace; its clients may get errors");
             }

@@ -162,7 +162,7 @@ impl<P: Ports> Fencing<'_, P> {
         let clock = &self.ctx.clock;
         // A fencer that takes over late must keep enough of the phase for the fence itself.
         let latest = clock.monotonic() + self.given.command.deadline.since(clock.now()) * 3 / 4;
-        let pinned = proxies::wait_for_hold(&mut *locked.session, clock, self.blockers.grace_end().min(latest)).await?;
+        let pinned = proxies::wait_for_hold(&mut *locked.session, clock, self.blockers.grace_end(), latest).await?;
         self.has_waited_for_proxies = true;
         if pinned.is_empty() || locked.group.run().is_some_and(|run| run.settings.end_blockers) {
             self.blockers.record_abandoned(pinned);

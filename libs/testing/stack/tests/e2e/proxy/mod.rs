@@ -3,6 +3,7 @@
 mod haproxy;
 
 use std::assert_matches;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bloodraven_stack::lab::MysqlAccount;
 use bloodraven_stack::{Component, Stack, StackOptions};
@@ -43,6 +44,39 @@ async fn proxied_clients_get_no_errors() -> TestResult {
     stack.stop(Component::Proxy).await?;
     let logged = format!("{:?}", stack.logs(Component::Proxy));
     assert!(!logged.contains(&stack.lab().credentials().app.password));
+    Ok(stack.down().await?)
+}
+
+/// The fence waits beyond `fenceGrace` for a proxy that reports that its clients have not paused for that long.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_proxy_gets_its_whole_grace_period() -> TestResult {
+    // Its time is so far ahead that the report stays fresh even if the next one is delayed.
+    const REPORT: &str = "SET @bloodraven_proxy = CONCAT(CAST(UNIX_TIMESTAMP(NOW(3)) * 1000 AS UNSIGNED) + 700, ' holding\nlate'); DO SLEEP(0.05)";
+    let mut options = StackOptions::for_test("late-proxy").with_spec("plannedFailover", json!({ "fenceGrace": "1s" }));
+    options.lab.performance_schema = true;
+    let stack = Stack::up(options).await?;
+    let mut proxy = stack.lab().mysql(&stack.wait_until_settled().await?).await?;
+    proxy
+        .query_drop(format!("DO GET_LOCK('bloodraven.proxy.0', 0); {REPORT}"))
+        .await?;
+    let asked = stack.request_failover_by_api("pdx").await?;
+    let is_fencing = AtomicBool::new(false);
+    let keep_reporting = async {
+        let mut reports = 0;
+        while reports < 50 {
+            proxy.query_drop(REPORT).await?;
+            reports += u32::from(is_fencing.load(Ordering::Relaxed));
+        }
+        assert_eq!(proxy.query_first("SELECT @@read_only").await?, Some(false));
+        TestResult::Ok(proxy.disconnect().await?)
+    };
+    let begin = async {
+        wait_for_phase(&stack, &asked, Phase::Fencing).await?;
+        is_fencing.store(true, Ordering::Relaxed);
+        Ok(())
+    };
+    tokio::try_join!(keep_reporting, begin)?;
+    assert_succeeded(&wait_for_run(&stack, &asked, RUN_TIMEOUT).await?);
     Ok(stack.down().await?)
 }
 
