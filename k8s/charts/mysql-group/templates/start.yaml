@@ -40,6 +40,8 @@ replicate_same_server_id = ON
 relay_log_recovery = ON
 replica_preserve_commit_order = ON
 replica_net_timeout = 10
+# A replica that connects makes its source read the current file from the start, and commits wait for that after a failover.
+max_binlog_size = 64M
 sync_binlog = 1
 innodb_flush_log_at_trx_commit = 1
 plugin_load_add = semisync_source.so;semisync_replica.so;mysql_clone.so

@@ -1,4 +1,4 @@
-//! Checks how a server starts: its administrative port, the clone plugin, and `super_read_only`.
+//! Checks how a server starts: its administrative port, the clone plugin, `super_read_only`, and the size of its binary log files.
 
 use bloodraven_types::{SiteName, plugin};
 
@@ -10,7 +10,12 @@ use crate::survey::{Propagation, View};
 
 /// Finds the startup options and plugins that differ from the requirements.
 pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
-    let checks = [check_admin_address, check_clone_plugin, check_starts_read_only];
+    let checks = [
+        check_admin_address,
+        check_clone_plugin,
+        check_starts_read_only,
+        check_log_size,
+    ];
     checks.iter().filter_map(|check| check(view, site, server)).collect()
 }
 
@@ -64,6 +69,18 @@ fn check_clone_plugin(view: &View<'_>, site: &SiteName, server: &Server) -> Opti
             Stage::Tables,
             install,
             Propagation::Never,
+        )
+    })
+}
+
+/// A replica that connects makes its source read the current file from the start. A size that somebody has chosen stays.
+fn check_log_size(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+    (server.origins.get("max_binlog_size")? == "COMPILED").then(|| {
+        let detail = "max_binlog_size is 1 GiB, so the first commit after a failover to this site can wait for seconds";
+        let set = vec![Sql::new("SET PERSIST max_binlog_size = 67108864")];
+        view.automatic(
+            Finding::note(detail).at_site(site),
+            vec![run(Stage::Settings, site, set)],
         )
     })
 }

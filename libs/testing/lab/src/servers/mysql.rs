@@ -193,9 +193,11 @@ fn configuration(tree: &ExtractedTree, node: &MysqlNode, options: &LabOptions) -
     text.push_str(&own.join("\n"));
     text.push('\n');
     text.push_str(FIXED_CONFIGURATION);
-    if options.unprepared {
-        text.push_str(OFFICIAL_IMAGE);
-    }
+    text.push_str(if options.unprepared {
+        OFFICIAL_IMAGE
+    } else {
+        "max_binlog_size=64M\n"
+    });
     text
 }
 
