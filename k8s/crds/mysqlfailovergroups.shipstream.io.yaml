@@ -52,7 +52,9 @@ spec:
                 type: object
               cloneTimeout:
                 default: 1h0m0s
-                description: The timeout for recloning a site from another site.
+                description: >-
+                  How long a reclone may go without progress. Each further percent of the data
+                  counts as progress.
                 maxLength: 32
                 pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                 type: string
@@ -2806,6 +2808,11 @@ spec:
                     description: When the reclone ended.
                     format: date-time
                     type: string
+                  copiedBytes:
+                    description: The most bytes that an attempt has been seen to copy.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   discardedGtid:
                     description: >-
                       The errant transactions that the reclone discards. Absent if there were none,
@@ -2842,6 +2849,10 @@ spec:
                     - Rejoining
                     - Succeeded
                     - Failed
+                    type: string
+                  progressTime:
+                    description: When `copiedBytes` last grew. `spec.cloneTimeout` counts from then.
+                    format: date-time
                     type: string
                   serverUUID:
                     description: The site's `server_uuid`.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bloodraven_types::progress::Completion;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 const MAX_WARNINGS: usize = 50;
 /// A step that warns about each table or statement must leave room for the later steps.
@@ -18,6 +20,8 @@ pub(crate) struct Snapshot {
     pub(crate) message: String,
     pub(crate) warnings: BTreeSet<String>,
     earlier_warning_count: usize,
+    /// When the step began, and how much of its work is done.
+    work: Option<(Instant, u64)>,
 }
 
 impl Progress {
@@ -27,6 +31,7 @@ impl Progress {
         self.0.send_modify(|snapshot| {
             (snapshot.step, snapshot.message) = (step, detail);
             snapshot.earlier_warning_count = snapshot.warnings.len();
+            snapshot.work = Some((Instant::now(), 0));
         });
     }
 
@@ -34,8 +39,15 @@ impl Progress {
         self.0.send_modify(|snapshot| snapshot.message = message);
     }
 
-    pub(crate) fn report_bytes(&self, done: u64, total: u64) {
-        self.report(format!("{} of {} MiB", done.min(total) >> 20, total >> 20));
+    /// Reports a part of the step's work. The time left changes only with it, or a stall would look like progress.
+    pub(crate) fn report_work(&self, done: u64, total: u64, describe: impl FnOnce(Completion) -> String) {
+        self.0.send_modify(|snapshot| {
+            let (began, before) = snapshot.work.get_or_insert_with(|| (Instant::now(), 0));
+            if std::mem::replace(before, done) != done {
+                let elapsed = began.elapsed();
+                snapshot.message = describe(Completion { done, total, elapsed });
+            }
+        });
     }
 
     pub(crate) fn warn(&self, warning: String) {
@@ -89,7 +101,7 @@ impl<T> Metered<T> {
         let before = self.done >> 20;
         self.done += bytes as u64;
         if self.done >> 20 != before {
-            self.progress.report_bytes(self.done, self.total);
+            (self.progress).report_work(self.done, self.total, Completion::describe_bytes);
         }
     }
 }
@@ -114,18 +126,18 @@ impl<T: std::io::Write> std::io::Write for Metered<T> {
 mod tests {
     use super::*;
 
-    /// An operation may take any time while its progress changes, but not while it repeats the same report.
+    /// An operation may take any time while its progress changes, but not while it reports the same work.
     #[tokio::test(start_paused = true)]
     async fn only_unchanged_progress_is_a_stall() {
         let progress = Progress::default();
         let work = async {
             for second in 0..100 {
-                progress.report(format!("table {}", second.min(50)));
+                progress.report_work(second.min(50), 100, |completion| completion.describe("it"));
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         };
         tokio::select! {
-            stalled = progress.stalled(Duration::from_secs(10)) => assert_eq!(stalled.message, "table 50"),
+            stalled = progress.stalled(Duration::from_secs(10)) => assert_eq!(stalled.message, "50% of it, about 50 s left"),
             () = work => panic!("the stall was not detected"),
         }
     }

@@ -31,8 +31,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(900);
 
 const PLUGINS: &str = "SELECT IFNULL(GROUP_CONCAT(DISTINCT plugin_library SEPARATOR ';'), '') FROM information_schema.plugins \
      WHERE plugin_status = 'ACTIVE'";
-const PROGRESS: &str =
-    "SELECT IFNULL(SUM(data), 0) AS copied, IFNULL(SUM(estimate), 0) AS total FROM performance_schema.clone_progress";
 
 pub(super) struct Donor {
     pub(super) address: ServerAddress,
@@ -170,11 +168,11 @@ async fn follow_progress(task: &Task, recipient: &mut Scratch) -> Result<()> {
     let (mut copied, mut since) = (0, Instant::now());
     while since.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_secs(1)).await;
-        let row = sql::row(&mut recipient.session, PROGRESS).await?;
-        if std::mem::replace(&mut copied, row.get("copied")?) != copied {
+        let completion = sql::clone_progress(&mut recipient.session).await?;
+        if std::mem::replace(&mut copied, completion.done) != copied {
             since = Instant::now();
+            task.progress.report(completion.describe_bytes());
         }
-        task.progress.report_bytes(copied, row.get("total")?);
     }
     bail!("the site has sent nothing for {} minutes", STALL_TIMEOUT.as_secs() / 60)
 }

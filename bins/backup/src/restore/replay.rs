@@ -15,7 +15,7 @@ use bloodraven_mysql::binlog::{copy_transactions, is_about_accounts};
 use bloodraven_mysql::keyring::LogFile;
 use bloodraven_mysql_admin::table::Table;
 use bloodraven_types::sql::quoted;
-use bloodraven_types::text::listed;
+use bloodraven_types::text::{counted, listed};
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
@@ -76,7 +76,8 @@ pub(crate) async fn replay(
             .await?;
     }
     let (total, start) = (transaction_count(replays), scratch.executed().await?);
-    progress.begin("Replaying", format!("0 of {total} transactions"));
+    let whole = counted(total, "transaction");
+    progress.begin("Replaying", format!("replaying {whole}"));
     let mut remaining = replays;
     while !remaining.is_empty() {
         let mut bytes = 0;
@@ -90,7 +91,8 @@ pub(crate) async fn replay(
             .iter()
             .fold(GtidSet::new(), |all, replay| all.union(&replay.gtids));
         let report = |executed: &GtidSet| {
-            progress.report(format!("{} of {total} transactions", executed.subtract(&start).count()));
+            let done = u64::try_from(executed.subtract(&start).count()).unwrap_or(u64::MAX);
+            progress.report_work(done, total, |completion| completion.describe(&whole));
         };
         while !scratch.executed().await?.contains(&wanted) {
             load(scratch, bucket, batch).await?;

@@ -1,13 +1,14 @@
 //! Finds the data that a clone does not copy, and the damage that it does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_archive::TableSelector;
 use bloodraven_mysql::Administrator;
 use bloodraven_mysql_admin::table::Table;
-use bloodraven_types::text::listed;
+use bloodraven_types::text::{counted, listed};
 
 use super::{Scratch, keyring};
 use crate::config::BackupSection;
@@ -17,6 +18,9 @@ use crate::sql::{self, is_among};
 const MAX_SESSIONS: usize = 4;
 /// Each damaged table can cost a restart.
 const MAX_REFUSED_TABLES: usize = 10;
+/// For a table in a shared tablespace, or one whose file has an encoded name.
+const UNKNOWN_TABLE_BYTES: u64 = 1 << 20;
+const LARGE_TABLE_BYTES: u64 = 64 << 20;
 
 /// A query that lists what cannot be backed up, the reason and the fix.
 type Refusal = (&'static str, &'static str, &'static str);
@@ -53,6 +57,8 @@ pub(crate) struct Scope {
 struct Check {
     table: Table,
     has_long_values: bool,
+    /// The size of its files, for the time left.
+    bytes: u64,
 }
 
 impl Scope {
@@ -90,13 +96,18 @@ pub(crate) async fn read_tables(
     // A crash must lose nothing that was replayed or salvaged.
     scratch.session.query("FLUSH TABLES; FLUSH ENGINE LOGS").await?;
     let (mut checks, next) = (Vec::new(), AtomicUsize::new(0));
+    let sizes = measure_tables(&scratch.launcher.data)?;
     for row in sql::rows(&mut scratch.session, TABLES).await? {
+        let table = Table::from_row(&row)?;
         checks.push(Check {
-            table: Table::from_row(&row)?,
+            bytes: sizes.get(&table).copied().unwrap_or(UNKNOWN_TABLE_BYTES),
+            table,
             has_long_values: row.get::<u8>("has_long_values")? == 1,
         });
     }
     checks.retain(|check| scope.includes(&check.table));
+    // A large table at the end would leave the other sessions idle.
+    checks.sort_by_key(|check| std::cmp::Reverse(check.bytes / LARGE_TABLE_BYTES));
     let (mut salvaged, mut refused, mut first_cause) = (BTreeMap::new(), Vec::new(), None);
     let mut discarded = BTreeSet::new();
     while next.load(Ordering::Relaxed) < checks.len() && refused.len() < MAX_REFUSED_TABLES {
@@ -131,6 +142,23 @@ pub(crate) async fn read_tables(
     Ok(salvaged)
 }
 
+/// The size of the files of each table, with its partitions.
+fn measure_tables(data: &Path) -> std::io::Result<BTreeMap<Table, u64>> {
+    let mut sizes = BTreeMap::new();
+    for schema in std::fs::read_dir(data)?.flatten() {
+        // The server may remove its own files meanwhile.
+        for file in std::fs::read_dir(schema.path()).into_iter().flatten().flatten() {
+            let name = file.file_name();
+            let table = Table {
+                schema: schema.file_name().to_string_lossy().into_owned(),
+                name: name.to_string_lossy().split(['#', '.']).take(1).collect(),
+            };
+            *sizes.entry(table).or_default() += file.metadata().map_or(0, |metadata| metadata.len());
+        }
+    }
+    Ok(sizes)
+}
+
 /// Continues at `next` with several sessions, each until its first failure.
 async fn find_suspects<'a>(
     scratch: &Scratch,
@@ -138,7 +166,12 @@ async fn find_suspects<'a>(
     next: &AtomicUsize,
     progress: &Progress,
 ) -> Result<Vec<&'a Check>> {
-    let mut readers = Vec::new();
+    let bytes = |count| checks.iter().take(count).map(|check| check.bytes).sum::<u64>();
+    let (done, total) = (
+        &AtomicU64::new(bytes(next.load(Ordering::Relaxed))),
+        bytes(checks.len()),
+    );
+    let (mut readers, whole) = (Vec::new(), &counted(checks.len(), "table"));
     for _ in 0..std::thread::available_parallelism()
         .map_or(1, usize::from)
         .min(MAX_SESSIONS)
@@ -148,10 +181,11 @@ async fn find_suspects<'a>(
             loop {
                 let index = next.fetch_add(1, Ordering::Relaxed);
                 let Some(check) = checks.get(index) else { break };
-                progress.report(format!("table {} of {}", index + 1, checks.len()));
                 if read_table(&mut session, check).await.is_err() {
                     return Some(check);
                 }
+                let done = done.fetch_add(check.bytes, Ordering::Relaxed) + check.bytes;
+                progress.report_work(done, total, |completion| completion.describe(whole));
             }
             session.close().await;
             None

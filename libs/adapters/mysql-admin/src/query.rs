@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use bloodraven_mysql::{Administrator, AdministratorError};
+use bloodraven_mysql::{Administrator, AdministratorError, TextRows};
+use bloodraven_types::progress::Completion;
+use bloodraven_types::reclone::CLONE_PROGRESS_QUERY;
 use bloodraven_types::sql::grants::Grants;
 
 /// The errors for a missing privilege on a schema or a table.
 pub const ACCESS_DENIED: [u16; 2] = [1044, 1142];
+const STATEMENTS_PER_QUERY: usize = 100;
 
 /// One row, by lowercase column name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,6 +48,23 @@ pub async fn row(session: &mut Administrator, sql: &str) -> Result<Row> {
     rows(session, sql).await?.pop().context("the server returned no row")
 }
 
+/// The last row of each statement, or its error. Many statements share a round trip.
+pub async fn row_of_each(session: &mut Administrator, statements: &[String]) -> Vec<Result<Row>> {
+    let mut found = Vec::new();
+    for batch in statements.chunks(STATEMENTS_PER_QUERY) {
+        if let Ok(results) = session.query(&batch.join("; ")).await {
+            let last = |mut rows: TextRows| rows.pop().map(Row).context("the server returned no row");
+            found.extend(results.into_iter().map(last));
+        } else {
+            // An error does not say which statement has failed.
+            for statement in batch {
+                found.push(row(session, statement).await);
+            }
+        }
+    }
+    found
+}
+
 /// The value of an expression.
 pub async fn value<T: FromStr<Err: Display>>(session: &mut Administrator, expression: &str) -> Result<T> {
     (row(session, &format!("SELECT ({expression}) AS value")).await?).get("value")
@@ -53,6 +74,16 @@ pub async fn value<T: FromStr<Err: Display>>(session: &mut Administrator, expres
 pub async fn values(session: &mut Administrator, sql: &str) -> Result<Vec<String>> {
     let rows = rows(session, sql).await?;
     Ok(rows.iter().map(|row| row.only().to_owned()).collect())
+}
+
+/// The bytes that the latest clone into this server has copied.
+pub async fn clone_progress(session: &mut Administrator) -> Result<Completion> {
+    let row = row(session, CLONE_PROGRESS_QUERY).await?;
+    Ok(Completion {
+        done: row.get("done")?,
+        total: row.get("total")?,
+        elapsed: Duration::from_secs(row.get("seconds")?),
+    })
 }
 
 /// The privileges of the session, with those of its active roles.

@@ -7,9 +7,10 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{QueryResult, Row, TextProtocol, Value};
 
 pub use self::json::select_json;
-use crate::administrator::{Administrator, AdministratorError, query_error};
+use crate::administrator::{Administrator, AdministratorError, TextRows, query_error};
 use crate::connection::contain;
 use crate::login::LoginAttempt;
+use crate::rows::row_to_text;
 
 /// A fence waits for a running statement, and later commits wait for its acknowledgement.
 const BATCH_BYTES: usize = 256 << 10;
@@ -18,11 +19,12 @@ const BATCH_ROWS: u64 = 1000;
 /// The select list for rows without a value to write, as those of a table whose columns are all generated.
 pub const SELECT_DEFAULTS: &str = "NULL AS row_has_only_defaults";
 
-/// The rest of a result set.
+/// The rest of a result set, and those of any later statements.
 pub struct Inserts<'a> {
     rows: QueryResult<'a, 'static, TextProtocol>,
     attempt: &'a LoginAttempt,
-    prefix: String,
+    /// `None` between two result sets.
+    prefix: Option<String>,
 }
 
 /// One statement.
@@ -47,14 +49,14 @@ impl Administrator {
         Ok(Inserts {
             rows: rows.map_err(|error| query_error(&error, attempt))?,
             attempt,
-            prefix,
+            prefix: Some(prefix),
         })
     }
 
-    /// Executes one statement that need not be valid UTF-8.
+    /// Executes statements that need not be valid UTF-8.
     ///
     /// # Errors
-    /// Fails if the server does not respond or rejects the statement.
+    /// Fails if the server does not respond or rejects a statement.
     pub async fn execute(&mut self, statement: &[u8]) -> Result<(), AdministratorError> {
         let executed = async { contain(self.connection.get()?.query_drop(statement)).await };
         executed.await.map_err(|error| query_error(&error, &self.attempt))
@@ -67,10 +69,11 @@ impl Inserts<'_> {
     /// # Errors
     /// Fails if the query or its connection does.
     pub async fn read(&mut self) -> Result<Option<Insert>, AdministratorError> {
-        let (mut statement, mut rows) = (self.prefix.clone().into_bytes(), 0);
+        let Some(prefix) = &self.prefix else { return Ok(None) };
+        let (mut statement, mut rows) = (prefix.clone().into_bytes(), 0);
         while rows < BATCH_ROWS && (rows == 0 || statement.len() < BATCH_BYTES) {
-            let row = contain(std::pin::pin!(self.rows.next())).await;
-            let Some(row) = row.map_err(|error| query_error(&error, self.attempt))? else {
+            let Some(row) = self.read_row().await? else {
+                self.prefix = None;
                 break;
             };
             statement.push(if rows == 0 { b' ' } else { b',' });
@@ -78,6 +81,28 @@ impl Inserts<'_> {
             rows += 1;
         }
         Ok((rows > 0).then_some(Insert { statement, rows }))
+    }
+
+    /// Reads the next statement's whole result as text.
+    ///
+    /// # Errors
+    /// Fails if that statement or the connection does.
+    pub async fn read_other(&mut self) -> Result<TextRows, AdministratorError> {
+        let mut rows = TextRows::new();
+        while let Some(row) = self.read_row().await? {
+            rows.push(row_to_text(row));
+        }
+        Ok(rows)
+    }
+
+    /// Makes [`Self::read`] turn the next result into statements with this prefix.
+    pub fn continue_with(&mut self, prefix: String) {
+        self.prefix = Some(prefix);
+    }
+
+    async fn read_row(&mut self) -> Result<Option<Row>, AdministratorError> {
+        let row = contain(std::pin::pin!(self.rows.next())).await;
+        row.map_err(|error| query_error(&error, self.attempt))
     }
 }
 
@@ -118,11 +143,10 @@ fn append_row(statement: &mut Vec<u8>, row: &Row) {
         }
         let is_json = column.column_type() == ColumnType::MYSQL_TYPE_JSON;
         statement.extend(if is_json { "_utf8mb4'" } else { "_binary'" }.as_bytes());
-        for &byte in bytes {
-            if byte == b'\'' || byte == b'\\' {
-                statement.push(b'\\');
-            }
-            statement.push(byte);
+        for part in bytes.split_inclusive(|byte| matches!(byte, b'\'' | b'\\')) {
+            statement.extend_from_slice(part);
+            // Both characters are escaped by doubling them.
+            statement.extend(part.last().filter(|byte| matches!(byte, b'\'' | b'\\')));
         }
         statement.push(b'\'');
     }

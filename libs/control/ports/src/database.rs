@@ -17,6 +17,7 @@ use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettin
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
+use bloodraven_types::progress::Completion;
 use bloodraven_types::relay_log::RelayLogFiles;
 use bloodraven_types::session::NamedSession;
 use bloodraven_types::source::{SourceObservation, SourceSpec};
@@ -262,7 +263,7 @@ pub trait DatabaseSession: Send + 'static {
     fn table_inventory(&mut self) -> impl Future<Output = Result<TableInventory, DatabaseError>> + Send;
 
     /// The bytes that the latest clone into this server has copied, and their estimated total. `None` without the clone plugin.
-    fn clone_progress(&mut self) -> impl Future<Output = Result<Option<(u64, u64)>, DatabaseError>> + Send;
+    fn clone_progress(&mut self) -> impl Future<Output = Result<Option<Completion>, DatabaseError>> + Send;
 
     /// Whether the session that has prepared the server for a clone is executing a statement.
     fn is_clone_running(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;

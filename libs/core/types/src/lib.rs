@@ -38,6 +38,7 @@ pub mod observation;
 pub mod pods;
 pub mod preflight;
 pub mod problem_code;
+pub mod progress;
 pub mod quantity;
 pub mod reassert;
 pub mod reclone;

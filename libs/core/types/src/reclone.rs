@@ -20,6 +20,10 @@ pub const SHORTEST_PREFIX: usize = 8;
 /// transactions but have no tables. No server has this UUID, and it sorts after real server UUIDs.
 pub const GIVEN_UP: ServerUuid = ServerUuid::new(Uuid::from_u128(0xffff_ffff_b100_4d4a_8e4e_7265_636c_6f6e));
 
+/// The bytes that the latest clone into a server has copied, their estimated total, and the time since it began.
+pub const CLONE_PROGRESS_QUERY: &str = "SELECT IFNULL(SUM(data), 0) AS done, IFNULL(SUM(estimate), 0) AS total, \
+     GREATEST(IFNULL(TIMESTAMPDIFF(SECOND, MIN(IF(estimate > 0, begin_time, NULL)), NOW()), 0), 0) AS seconds FROM performance_schema.clone_progress";
+
 /// A parsed value of the `reclone-site` annotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecloneRequest {
@@ -67,6 +71,12 @@ pub struct Reclone {
     /// When the reclone ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
+    /// The most bytes that an attempt has been seen to copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
+    /// When `copiedBytes` last grew. `spec.cloneTimeout` counts from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress_time: Option<Timestamp>,
     /// The number of clone attempts.
     #[serde(default)]
     pub attempts: u32,

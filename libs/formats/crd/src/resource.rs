@@ -101,7 +101,7 @@ pub struct MysqlFailoverGroupSpec {
     /// How many sites must receive a write before it is acknowledged.
     #[serde(default)]
     pub semi_sync: SemiSyncSpec,
-    /// The timeout for recloning a site from another site.
+    /// How long a reclone may go without progress. Each further percent of the data counts as progress.
     #[serde(default = "default_clone_timeout")]
     pub clone_timeout: ConfigDuration,
     /// The timeout for killing the application sessions that remain on a former primary.

@@ -155,9 +155,11 @@ impl<'a> Target<'a> {
                 .context("the primary does not commit")??;
             self.throttle.record(start.elapsed());
             loaded += insert.rows;
-            self.task
-                .progress
-                .report(format!("{}: {loaded} of {total} rows", one.table));
+            let all_bytes: u64 = source.tables.iter().map(|table| table.bytes).sum();
+            let done = all_bytes.saturating_sub(later_bytes + one.bytes / total.max(1) * total.saturating_sub(loaded));
+            self.task.progress.report_work(done, all_bytes, |completion| {
+                format!("{} (at {})", completion.describe_bytes(), one.table)
+            });
         }
         drop(inserts);
         self.compare(one, &mut reader).await?;

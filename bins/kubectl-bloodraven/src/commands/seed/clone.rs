@@ -13,7 +13,7 @@ use secrecy::ExposeSecret as _;
 use tokio::time::sleep;
 
 use super::{POLL_INTERVAL, Seeding, Site};
-use crate::output::progress::print_progress;
+use crate::output::progress::{print_progress, report_during};
 use crate::servers::source::Source;
 
 /// How long the head may take to restart after a clone.
@@ -71,7 +71,15 @@ impl Seeding<'_> {
             quoted(login.password.current().expose_secret()),
             if login.tls.mode == TlsMode::Disabled { "NO " } else { "" }
         );
-        match head.session.query(&clone).await {
+        let report = async || {
+            // The head does not respond while it restarts.
+            if let Ok(mut site) = self.connect(self.head).await
+                && let Ok(completion) = query::clone_progress(&mut site.session).await
+            {
+                print_progress(self.start, &format!("cloning: {}", completion.describe_bytes()));
+            }
+        };
+        match report_during(head.session.query(&clone), report).await {
             Err(AdministratorError::Refused { code, detail }) if code != RESTART_FAILED => {
                 bail!("the clone failed with error {code}: {detail}")
             }

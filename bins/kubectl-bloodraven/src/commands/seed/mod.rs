@@ -29,6 +29,7 @@ use bloodraven_types::group::ClaimKind;
 use bloodraven_types::source::SourceState;
 use bloodraven_types::{Group, SiteName, SiteSpec, plugin};
 use clap::{Args, ValueEnum};
+use futures::future::{join_all, try_join_all};
 
 use self::site::{Closed, Site};
 use crate::cluster::api::ApiServer;
@@ -40,7 +41,7 @@ use crate::output::render::summaries::describe_source;
 use crate::servers::accounts::Accounts;
 use crate::servers::args::Access;
 use crate::servers::differences::{self, Accepted};
-use crate::servers::dump::Dump;
+use crate::servers::dump::{Dump, LOADING_SESSIONS};
 use crate::servers::passwords::{self, Credentials};
 use crate::servers::route::check_addresses;
 use crate::servers::source::obstacles::{Obstacle, Survey};
@@ -174,6 +175,8 @@ struct Prepared {
     /// `None` for a clone.
     dump: Option<Dump>,
     head: Site,
+    /// Further sessions with the head, for a dump's rows.
+    loaders: Vec<Site>,
     closed: Closed,
     others: BTreeMap<SiteName, Site>,
 }
@@ -227,10 +230,11 @@ impl Seeding<'_> {
         };
         let claimed = claim::acquire(self.server, &group.key.name, Kind::Bootstrap, &self.claimant()).await?;
         let (claimed, _) = claimed?;
+        let mut loaders = Vec::new();
         let closed = async {
             let is_same = primary::is_head(&claimed, &self.head.name) && claimed.spec.source == group.spec.source;
             ensure!(is_same, "the group has changed meanwhile");
-            self.close_and_try(&mut head, dump.as_ref()).await
+            self.close_and_try(&mut head, &mut loaders, dump.as_ref()).await
         };
         let closed = Box::pin(closed).await;
         if closed.is_err() && !is_repeated {
@@ -240,6 +244,7 @@ impl Seeding<'_> {
             source,
             dump,
             head,
+            loaders,
             closed: closed?,
             others,
         })
@@ -281,17 +286,27 @@ impl Seeding<'_> {
     }
 
     /// Closes the head, and opens it again if it refuses a definition.
-    async fn close_and_try(&self, head: &mut Site, dump: Option<&Dump>) -> anyhow::Result<Closed> {
+    async fn close_and_try(
+        &self,
+        head: &mut Site,
+        loaders: &mut Vec<Site>,
+        dump: Option<&Dump>,
+    ) -> anyhow::Result<Closed> {
         // A session keeps the limit that it began with, and escapes can double the size of a row.
         let limit = "SET @limit = @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824";
         head.session.query(limit).await?;
-        let roomy = self.connect(self.head).await;
+        // The dump may replace the administrator's account, so all sessions begin now.
+        let roomy = try_join_all((0..=dump.map_or(0, |_| LOADING_SESSIONS)).map(|_| self.connect(self.head))).await;
         head.session.query("SET GLOBAL max_allowed_packet = @limit").await?;
-        *head = roomy?;
+        *loaders = roomy?;
+        *head = loaders.pop().context("the head has no session")?;
+        for loader in loaders {
+            loader.disable_binary_log().await?;
+        }
         let mut closed = self.close(head).await?;
         let Some(dump) = dump else { return Ok(closed) };
         print_progress(self.start, &format!("trying the definitions on \"{}\"", self.head.name));
-        match closed.during(dump.try_definitions(&mut head.session)).await {
+        match closed.during(dump.try_definitions(&mut head.session, self.start)).await {
             Ok(()) => Ok(closed),
             Err(error) => self.reopen(closed, async { Ok(()) }).await.and(Err(error)),
         }
@@ -315,6 +330,7 @@ impl Seeding<'_> {
             source,
             dump,
             mut head,
+            mut loaders,
             closed,
             mut others,
         } = prepared;
@@ -333,9 +349,11 @@ impl Seeding<'_> {
         });
         closed.during(is_forgotten).await?;
         let last = if let Some(mut dump) = dump {
+            let sessions = loaders.iter_mut().map(|loader| &mut loader.session);
             closed
-                .during(Box::pin(dump.load(&mut head.session, self.start)))
+                .during(Box::pin(dump.load(&mut head.session, sessions, self.start)))
                 .await?;
+            join_all(loaders.into_iter().map(|loader| loader.session.close())).await;
             let version: String = query::value(&mut head.session, "VERSION()").await?;
             let is_old = series(&version) < Some((8, 2));
             let reset = if is_old {
@@ -348,7 +366,7 @@ impl Seeding<'_> {
             // Another site still has the group's accounts if this is repeated.
             let witness = others.values_mut().next().unwrap_or(&mut head);
             let accounts = Accounts::read(&mut witness.session).await?;
-            head = closed.during(self.clone_source(&source, head)).await?;
+            head = closed.during(Box::pin(self.clone_source(&source, head))).await?;
             closed = self.detach(self.close(&mut head).await?, false).await?;
             for statement in guard_statements() {
                 let text = statement.text(|_| None).unwrap_or_default();

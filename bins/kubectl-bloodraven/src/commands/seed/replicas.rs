@@ -9,6 +9,7 @@ use bloodraven_group::view::recorded;
 use bloodraven_group::view::work::active_reclone;
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::{ConvergenceState, ReclonePhase};
+use bloodraven_types::text::escape_controls;
 use bloodraven_types::{EventReason, SiteName};
 use tokio::time::sleep;
 
@@ -16,7 +17,7 @@ use super::{POLL_INTERVAL, Seeding};
 use crate::cluster::api::WriteOutcome;
 use crate::cluster::reclone;
 use crate::cluster::wait::RESPONSE_TIMEOUT;
-use crate::output::progress::print_progress;
+use crate::output::progress::{PROGRESS_INTERVAL, print_progress};
 
 impl Seeding<'_> {
     /// Requests the reclone of a site, unless the group begins it on its own, and waits until the site replicates.
@@ -25,6 +26,7 @@ impl Seeding<'_> {
         let (name, before) = (&self.options.group, self.group.status.reclone.as_deref());
         let mut requested: Option<(Instant, String)> = None;
         let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
+        let mut printed = Instant::now();
         let rejections = [EventReason::RecloneRejected.as_str()];
         let mut rejected = self
             .server
@@ -81,8 +83,13 @@ impl Seeding<'_> {
                     requested = Some((Instant::now(), request.to_string()));
                 }
             }
-            if active_reclone(&group).is_some() {
+            if let Some(running) = active_reclone(&group) {
                 deadline = Instant::now() + RESPONSE_TIMEOUT;
+                if printed.elapsed() >= PROGRESS_INTERVAL {
+                    printed = Instant::now();
+                    let message = escape_controls(&running.message);
+                    print_progress(self.start, &format!("\"{}\": {message}", running.site));
+                }
             }
             ensure!(
                 Instant::now() < deadline,

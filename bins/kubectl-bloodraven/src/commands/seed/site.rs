@@ -88,7 +88,7 @@ impl Seeding<'_> {
         server.close_to_applications().await.context(
             "cannot close the server; to stop another seed, kill the session that IS_USED_LOCK('bloodraven.clone') returns there",
         )?;
-        site.session.query(DISABLE_BINLOG).await?;
+        site.disable_binary_log().await?;
         Ok(Closed(server.release().await?))
     }
 
@@ -141,6 +141,12 @@ impl Seeding<'_> {
             Ok(site.session.query(&alter.join("; ")).await.map(drop)?)
         })
         .await
+    }
+}
+
+impl Site {
+    pub(super) async fn disable_binary_log(&mut self) -> anyhow::Result<()> {
+        Ok(self.session.query(DISABLE_BINLOG).await.map(drop)?)
     }
 }
 

@@ -17,14 +17,16 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use bloodraven_group::fitness::{self};
 use bloodraven_group::standby;
+use bloodraven_mysql_admin::table::ROW_ESTIMATES;
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::sql::result::Row;
 use bloodraven_types::{Group, ProblemCode, SiteName, SiteRole};
 use clap::Args;
 
 use self::report::Report;
 use self::rows::Primary;
 use self::schema::Object;
-use self::session::{Session, is_retryable};
+use self::session::{Session, is_retryable, text};
 use self::table::{Range, TablePlan};
 use crate::cluster::api::ApiServer;
 use crate::output::exit;
@@ -104,6 +106,7 @@ pub(crate) async fn run(server: &ApiServer, options: &Verify) -> anyhow::Result<
             &format!("--only {pattern}: the primary has no such schema or table"),
         ));
     }
+    let estimates = estimate_rows(&mut reader, &schemas, options).await;
     let mut comparison = Comparison {
         options,
         primary: Primary {
@@ -114,7 +117,7 @@ pub(crate) async fn run(server: &ApiServer, options: &Verify) -> anyhow::Result<
             max_lag_wait: options.max_lag_wait,
         },
         replicas: Vec::new(),
-        report: Report::new(server, &group, options.dry_run),
+        report: Report::new(server, &group, options.dry_run, &estimates),
     };
     for site in group.spec.sites.iter().filter(|site| site.name != primary.name) {
         if let Some(reason) = reason_to_skip(&group, site) {
@@ -195,12 +198,29 @@ async fn find_unknown<'a>(
     Ok(unknown.pop())
 }
 
-impl Comparison<'_> {
-    fn is_selected(&self, object: &Object) -> bool {
-        let is_in = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, object));
-        (self.options.only.is_empty() || is_in(&self.options.only)) && !is_in(&self.options.ignore)
-    }
+/// The rows of each selected table. They are only for the time left, so an error is ignored.
+async fn estimate_rows(primary: &mut Session, schemas: &BTreeSet<String>, options: &Verify) -> Vec<u64> {
+    let estimate = |row: &Row| {
+        let table = Object {
+            schema: text(row, "schema_name").to_owned(),
+            name: text(row, "table_name").to_owned(),
+            kind: "table".to_owned(),
+        };
+        let is_compared = schemas.contains(&table.schema) && options.selects(&table);
+        text(row, "estimate").parse().ok().filter(|_| is_compared)
+    };
+    let rows = primary.query(ROW_ESTIMATES).await.unwrap_or_default();
+    rows.iter().filter_map(estimate).collect()
+}
 
+impl Verify {
+    fn selects(&self, object: &Object) -> bool {
+        let is_in = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, object));
+        (self.only.is_empty() || is_in(&self.only)) && !is_in(&self.ignore)
+    }
+}
+
+impl Comparison<'_> {
     async fn compare_schema(&mut self, schema: &str) -> anyhow::Result<()> {
         let mut differing = BTreeSet::new();
         for mut replica in std::mem::take(&mut self.replicas) {
@@ -214,7 +234,7 @@ impl Comparison<'_> {
             self.primary.reader.check_is_primary(self.primary.is_head).await?;
             match found {
                 Ok(mut found) => {
-                    found.retain(|object, _| self.is_selected(object));
+                    found.retain(|object, _| self.options.selects(object));
                     for (object, how) in found {
                         self.report.add_difference(&replica.site, &object, how).await?;
                         differing.insert((replica.site.clone(), object));
@@ -233,7 +253,7 @@ impl Comparison<'_> {
                 .await?
                 .into_keys()
             {
-                if table.kind == "table" && self.is_selected(&table) && seen.insert(table.name.clone()) {
+                if table.kind == "table" && self.options.selects(&table) && seen.insert(table.name.clone()) {
                     let sites = self.replicas.iter().map(|replica| replica.site.clone());
                     let sites = sites.filter(|site| !differing.contains(&(site.clone(), table.clone())));
                     self.compare_table(&table, sites.collect()).await?;
@@ -279,7 +299,7 @@ impl Comparison<'_> {
                 }
             }
         }
-        self.report.tables += 1;
+        self.report.add_table();
         Ok(())
     }
 

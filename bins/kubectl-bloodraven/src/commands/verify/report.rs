@@ -12,9 +12,11 @@ use super::schema::Object;
 use crate::cluster::api::{ApiServer, WriteOutcome};
 use crate::cluster::update::{Attempt, retry_conflicts};
 use crate::output::exit;
+use crate::output::progress::{Meter, PROGRESS_INTERVAL};
 
 const EXIT_DIFFERENCES: u8 = 2;
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// For the time left: an empty table takes as long as this many rows.
+const TABLE_COST: u64 = 2000;
 /// How long the topology manager may take to record a difference.
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,15 +28,17 @@ pub(super) struct Report<'a> {
     is_dry_run: bool,
     differing: BTreeSet<SiteName>,
     is_incomplete: bool,
-    pub(super) tables: u64,
+    tables: u64,
     rows: u64,
     started: Instant,
     printed: Instant,
+    meter: Meter,
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(server: &'a ApiServer, group: &'a Group, is_dry_run: bool) -> Self {
-        let now = Instant::now();
+    /// `estimates` has the number of rows of each table.
+    pub(super) fn new(server: &'a ApiServer, group: &'a Group, is_dry_run: bool, estimates: &[u64]) -> Self {
+        let (now, work) = (Instant::now(), estimates.iter().map(|rows| rows + TABLE_COST).sum());
         Self {
             server,
             group,
@@ -45,15 +49,22 @@ impl<'a> Report<'a> {
             rows: 0,
             started: now,
             printed: now,
+            meter: Meter::new("comparing", "the data".to_owned(), work),
         }
     }
 
     pub(super) fn add_rows(&mut self, table: &Object, count: u64) {
         self.rows += count;
+        self.meter.advance(count);
         if self.printed.elapsed() >= PROGRESS_INTERVAL {
             self.printed = Instant::now();
-            eprintln!("comparing {table} ({})", self.totals());
+            eprintln!("{} (at {table})", self.meter.describe());
         }
+    }
+
+    pub(super) fn add_table(&mut self) {
+        self.tables += 1;
+        self.meter.advance(TABLE_COST);
     }
 
     fn totals(&self) -> String {

@@ -1,6 +1,7 @@
 //! Creates the source's definitions on the head: first as a trial in schemas of other names, and then for good.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use anyhow::Result;
 use bloodraven_mysql::Administrator;
@@ -8,8 +9,10 @@ use bloodraven_mysql_admin::query;
 use bloodraven_mysql_admin::table::rows::SESSION_SETTINGS;
 use bloodraven_types::sql::tokens::{Token, tokens};
 use bloodraven_types::sql::{identifier, quoted, system_schemas};
+use bloodraven_types::text::counted;
 
 use super::definitions::{Definitions, Object};
+use crate::output::progress::Meter;
 use crate::servers::differences::Difference;
 
 /// Besides those for the rows. The head accepts whatever the source has.
@@ -52,7 +55,11 @@ pub(super) async fn set_up(head: &mut Administrator) -> Result<()> {
 }
 
 /// Creates every definition beside the head's own data, and removes it again. Returns those that fail.
-pub(super) async fn try_all(head: &mut Administrator, definitions: &Definitions) -> Result<Vec<Difference>> {
+pub(super) async fn try_all(
+    head: &mut Administrator,
+    definitions: &Definitions,
+    start: Instant,
+) -> Result<Vec<Difference>> {
     let trials = format!("LEFT(schema_name, {}) = '{TRIAL_PREFIX}'", TRIAL_PREFIX.len());
     let mut creator = Creator::new(head, definitions).await?;
     let schemas = definitions
@@ -73,7 +80,7 @@ pub(super) async fn try_all(head: &mut Administrator, definitions: &Definitions)
             .await?;
         let mut failures = creator.find_missing_functions().await?;
         creator.create_schemas().await?;
-        let refused = creator.create(&[&BEFORE_ROWS[..], &AFTER_ROWS].concat()).await?;
+        let refused = creator.create(&[&BEFORE_ROWS[..], &AFTER_ROWS].concat(), start).await?;
         failures.extend(refused.into_iter().map(|(_, failure)| failure));
         anyhow::Ok(failures)
     };
@@ -146,21 +153,27 @@ impl<'a> Creator<'a> {
     }
 
     /// Creates the objects of these kinds, and returns those that fail.
-    pub(super) async fn create(&mut self, kinds: &[&str]) -> Result<Vec<(&'a Object, Difference)>> {
+    pub(super) async fn create(&mut self, kinds: &[&str], start: Instant) -> Result<Vec<(&'a Object, Difference)>> {
         // Even without a binary log, the server refuses a function that does not say that it is deterministic.
         const TRUST: &str = "GLOBAL log_bin_trust_function_creators";
         (self.head.query(&format!(
             "SET @trust = @@GLOBAL.log_bin_trust_function_creators; SET {TRUST} = ON"
         )))
         .await?;
-        let created = self.create_each(self.definitions.of_kinds(kinds)).await;
+        let objects = self.definitions.of_kinds(kinds);
+        let meter = Meter::new("creating", counted(objects.len(), "object"), objects.len() as u64);
+        let created = meter.show_during(start, self.create_each(objects, &meter)).await;
         self.head.query(&format!("SET {TRUST} = @trust")).await?;
         set_up(self.head).await?;
         created
     }
 
     /// A view can depend on another one, so views are tried until none is added.
-    async fn create_each(&mut self, mut objects: Vec<&'a Object>) -> Result<Vec<(&'a Object, Difference)>> {
+    async fn create_each(
+        &mut self,
+        mut objects: Vec<&'a Object>,
+        meter: &Meter,
+    ) -> Result<Vec<(&'a Object, Difference)>> {
         let mut failures = Vec::new();
         loop {
             let mut views = Vec::new();
@@ -171,6 +184,7 @@ impl<'a> Creator<'a> {
                     _ => object.definition.clone(),
                 };
                 let Some(error) = self.create_one(object, &definition).await? else {
+                    meter.advance(1);
                     self.views
                         .extend((definition != object.definition).then(|| object.clone()));
                     continue;
@@ -207,15 +221,14 @@ impl<'a> Creator<'a> {
     async fn create_one(&mut self, object: &Object, definition: &str) -> Result<Option<String>> {
         let (schema, name) = (self.place(&object.id.schema), identifier(&object.id.name));
         let definition = self.redirect(definition);
-        self.head
-            .query(&format!("SET sql_mode = ''; USE {}", identifier(&schema)))
-            .await?;
+        let enter = format!("SET sql_mode = ''; USE {}", identifier(&schema));
         let refusal = if object.is_table() {
-            set_up(self.head).await?;
+            (self.head.query(&format!("{enter}; {SESSION_SETTINGS}, {SETTINGS}"))).await?;
             self.create_tablespaces(&object.definition).await?;
             // The schema `mysql` may have the table of an earlier seed.
             query::refusal(self.head, &format!("DROP TABLE IF EXISTS {name}; {definition}")).await?
         } else {
+            self.head.query(&enter).await?;
             self.create_program(object, &definition).await?
         };
         if object.kind == "EVENT" && !self.stand_ins.is_empty() {

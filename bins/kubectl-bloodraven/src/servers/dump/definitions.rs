@@ -129,12 +129,18 @@ impl Object {
     /// The object without the value of its `AUTO_INCREMENT` counter.
     fn without_counter(&self) -> Self {
         let mut object = self.clone();
-        if let Some((before, after)) = self.definition.split_once("\n) ").filter(|_| self.is_table()) {
-            let options = after.split(' ').filter(|word| !word.starts_with("AUTO_INCREMENT="));
-            object.definition = format!("{before} {}", options.collect::<Vec<_>>().join(" "));
+        if self.is_table() {
+            object.definition = without_counter(&self.definition);
         }
         object
     }
+}
+
+/// A table's definition without the value of its `AUTO_INCREMENT` counter.
+pub(super) fn without_counter(definition: &str) -> String {
+    let (before, after) = definition.split_once("\n) ").unwrap_or((definition, ""));
+    let options = after.split(' ').filter(|word| !word.starts_with("AUTO_INCREMENT="));
+    format!("{before} {}", options.collect::<Vec<_>>().join(" "))
 }
 
 async fn read_schemas(source: &mut Administrator) -> anyhow::Result<Vec<(String, String)>> {
@@ -142,12 +148,16 @@ async fn read_schemas(source: &mut Administrator) -> anyhow::Result<Vec<(String,
         "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN {} ORDER BY 1",
         system_schemas()
     );
-    let mut schemas = Vec::new();
-    for schema in query::values(source, &list).await? {
-        let shown = query::row(source, &format!("SHOW CREATE SCHEMA {}", identifier(&schema))).await?;
-        schemas.push((schema, shown.get("create database")?));
-    }
-    Ok(schemas)
+    let schemas = query::values(source, &list).await?;
+    let show = Vec::from_iter(
+        schemas
+            .iter()
+            .map(|name| format!("SHOW CREATE SCHEMA {}", identifier(name))),
+    );
+    let shown = schemas.into_iter().zip(query::row_of_each(source, &show).await);
+    shown
+        .map(|(name, row)| Ok((name, row?.get("create database")?)))
+        .collect()
 }
 
 /// The triggers of a table are in the order in which they run.
@@ -174,7 +184,7 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
         {
             continue;
         }
-        let mut object = Object {
+        objects.push(Object {
             kind: row.get("kind")?,
             id,
             created: row.text("created").to_owned(),
@@ -182,9 +192,13 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
             schema_collation: String::new(),
             client_character_set: String::new(),
             definition: String::new(),
-        };
-        // Without a current schema, the definition of a view names every schema.
-        match query::row(source, &format!("SHOW CREATE {} {}", object.kind, object.id.quoted())).await {
+        });
+    }
+    // Without a current schema, the definition of a view names every schema.
+    let show = |object: &Object| format!("SHOW CREATE {} {}", object.kind, object.id.quoted());
+    let shown = query::row_of_each(source, &Vec::from_iter(objects.iter().map(show))).await;
+    for (object, shown) in objects.iter_mut().zip(shown) {
+        match shown {
             Ok(shown) => {
                 let column = format!("create {}", object.kind.to_lowercase());
                 object.definition = [shown.text(&column), shown.text("sql original statement")].concat();
@@ -204,7 +218,6 @@ async fn read_objects(source: &mut Administrator) -> anyhow::Result<Vec<Object>>
                     && query::error_code(&error).is_some_and(|code| ACCESS_DENIED.contains(&code)) => {}
             Err(error) => return Err(error.context(format!("cannot read the definition of {object}"))),
         }
-        objects.push(object);
     }
     Ok(objects)
 }

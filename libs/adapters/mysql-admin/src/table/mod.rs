@@ -2,6 +2,7 @@
 
 mod definition;
 pub mod dependents;
+pub mod indexes;
 pub mod printing;
 pub mod rows;
 
@@ -15,6 +16,10 @@ use crate::query::{self, Row};
 
 /// The engine of a table that shows the rows of other tables.
 pub const MERGE: &str = "MRG_MYISAM";
+
+/// Lists InnoDB's `estimate` of the rows for [`Table::from_row`]. Unlike `information_schema.tables`, it opens no table.
+pub const ROW_ESTIMATES: &str = "SELECT database_name AS schema_name, SUBSTRING_INDEX(table_name, '#', 1) AS table_name, \
+     LEAST(SUM(n_rows), 1000000000000) AS estimate FROM mysql.innodb_table_stats GROUP BY 1, 2";
 
 /// The name of a table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -39,6 +39,16 @@ pub struct Checksum {
     sum: String,
 }
 
+impl Checksum {
+    /// Reads the result of [`Columns::checksum_query`].
+    pub fn from_row(row: &query::Row) -> Result<Self> {
+        Ok(Self {
+            rows: row.get("total")?,
+            sum: row.get("sum")?,
+        })
+    }
+}
+
 impl Column {
     /// A column that stores its values, with its `data_type` in `information_schema`.
     pub fn new(name: &str, data_type: &str) -> Self {
@@ -167,32 +177,40 @@ impl Columns {
         target: &Table,
         skipped: u64,
     ) -> Result<Inserts<'a>> {
-        let written = self.all.iter().filter(|column| !column.is_generated());
+        let (query, prefix) = (self.export_query(source, skipped), self.insert_prefix(target));
+        Ok(session.read_as_inserts(&query, prefix).await?)
+    }
+
+    /// The query of [`Self::export`].
+    pub fn export_query(&self, source: &Table, skipped: u64) -> String {
         let selection = |column: &Column| match column.data_type.as_str() {
             "json" => select_json(&column.name),
             _ => column.exact_value(),
         };
-        let values = Vec::from_iter(written.clone().map(selection)).join(", ");
+        let values = Vec::from_iter(self.written().map(selection)).join(", ");
         let values = if values.is_empty() { SELECT_DEFAULTS } else { &values };
-        let names = Vec::from_iter(written.map(|column| column.name.as_str())).join(", ");
-        let query = format!(
+        format!(
             "SELECT {values} FROM {} USE INDEX () LIMIT {skipped}, {}",
             source.quoted(),
             i64::MAX
-        );
-        let prefix = format!("INSERT INTO {} ({names}) VALUES", target.quoted());
-        Ok(session.read_as_inserts(&query, prefix).await?)
+        )
+    }
+
+    /// What precedes the rows of that query in a statement.
+    pub fn insert_prefix(&self, target: &Table) -> String {
+        let names = Vec::from_iter(self.written().map(|column| column.name.as_str())).join(", ");
+        format!("INSERT INTO {} ({names}) VALUES", target.quoted())
     }
 
     /// The checksum of the stored values.
     pub async fn checksum(&self, session: &mut Administrator, table: &Table) -> Result<Checksum> {
+        Checksum::from_row(&query::row(session, &self.checksum_query(table)).await?)
+    }
+
+    /// The query for [`Checksum::from_row`].
+    pub fn checksum_query(&self, table: &Table) -> String {
         let hash = row_hash(self.stored());
-        let query = format!("SELECT COUNT(*) AS total, SUM({hash}) AS sum FROM {}", table.quoted());
-        let row = query::row(session, &query).await?;
-        Ok(Checksum {
-            rows: row.get("total")?,
-            sum: row.get("sum")?,
-        })
+        format!("SELECT COUNT(*) AS total, SUM({hash}) AS sum FROM {}", table.quoted())
     }
 
     /// The columns that differ between two tables whose checksums do. If values have only moved between rows, that is all of them.
@@ -213,6 +231,10 @@ impl Columns {
         } else {
             found
         })
+    }
+
+    fn written(&self) -> impl Iterator<Item = &Column> {
+        self.all.iter().filter(|column| !column.is_generated())
     }
 
     fn stored(&self) -> impl Iterator<Item = &Column> {

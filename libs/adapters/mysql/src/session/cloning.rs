@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_ports::{DatabaseError, OutsideDonor, ReplicationSource};
+use bloodraven_types::progress::Completion;
 use bloodraven_types::reclone;
 use bloodraven_types::tls::TlsMode;
 
@@ -27,13 +28,15 @@ const RESTART_FAILED: u16 = 3707;
 const NO_SUCH_TABLE: u16 = 1146;
 
 impl MysqlSession {
-    pub(super) async fn read_clone_progress(&self) -> Result<Option<(u64, u64)>, DatabaseError> {
-        let statement = Statement::read_only(
-            "SELECT IFNULL(SUM(data), 0) AS copied, IFNULL(SUM(estimate), 0) AS total FROM performance_schema.clone_progress",
-        );
+    pub(super) async fn read_clone_progress(&self) -> Result<Option<Completion>, DatabaseError> {
+        let statement = Statement::read_only(reclone::CLONE_PROGRESS_QUERY);
         let progress = self.read(statement, self.statement_timeout(), |answer| {
             let row = only_row(answer, 0)?;
-            Ok((column(row, "copied")?, column(row, "total")?))
+            Ok(Completion {
+                done: column(row, "done")?,
+                total: column(row, "total")?,
+                elapsed: Duration::from_secs(column(row, "seconds")?),
+            })
         });
         match progress.await {
             Err(DatabaseError::Refused {

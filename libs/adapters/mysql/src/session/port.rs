@@ -16,6 +16,7 @@ use bloodraven_types::ServerUuid;
 use bloodraven_types::applier_error::ApplierError;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
+use bloodraven_types::progress::Completion;
 use bloodraven_types::relay_log::RelayLogFiles;
 use bloodraven_types::session::NamedSession;
 use bloodraven_types::source::SourceSpec;
@@ -304,7 +305,7 @@ impl DatabaseSession for MysqlSession {
         .await
     }
 
-    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
+    async fn clone_progress(&mut self) -> Result<Option<Completion>, DatabaseError> {
         self.read_clone_progress().await
     }
 

@@ -10,8 +10,12 @@ use super::MysqlSession;
 use crate::rows::{column, display_column, only_row, rows};
 use crate::statement::Statement;
 
-/// The queries scan the whole data dictionary.
-const INVENTORY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The queries scan the whole data dictionary, so each table adds to their timeout: ten times what it typically takes.
+const BASE_TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT_PER_TABLE: Duration = Duration::from_millis(10);
+/// Reads no definition. The first count needs only `PROCESS`, and the second includes views and other engines.
+const TABLE_COUNT_QUERY: &str = "SELECT GREATEST((SELECT COUNT(*) FROM information_schema.innodb_datafiles), \
+     (SELECT COUNT(*) FROM information_schema.tables)) AS total";
 
 /// Needs only `PROCESS`. Full-text indexes and running DDL statements have tables whose names differ between servers.
 const INNODB_QUERY: &str = "SELECT DISTINCT REPLACE(SUBSTRING_INDEX(name, '#', 1), '/', '.') AS name FROM information_schema.innodb_tables \
@@ -67,9 +71,16 @@ const TABLE_LIST_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS 
      AND (table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'bloodraven') OR table_schema = 'mysql' AND table_name = 'user')";
 
 impl MysqlSession {
+    /// The time limit for a query that visits every table.
+    pub(super) async fn scan_timeout(&self) -> Result<Duration, DatabaseError> {
+        let statement = Statement::read_only(TABLE_COUNT_QUERY).with_display_text("SELECT the number of tables");
+        let count = self.read(statement, BASE_TIMEOUT, |answer| column(only_row(answer, 0)?, "total"));
+        Ok(BASE_TIMEOUT + TIMEOUT_PER_TABLE.saturating_mul(count.await?))
+    }
+
     pub(super) async fn has_keyring(&self) -> Result<bool, DatabaseError> {
         let statement = Statement::read_only(ENCRYPTION_QUERY).with_display_text("SELECT the state of the keyring");
-        self.read(statement, INVENTORY_TIMEOUT, |answer| {
+        self.read(statement, self.scan_timeout().await?, |answer| {
             let row = only_row(answer, 0)?;
             Ok(column(row, "has_keyring")? || column(row, "is_encrypted")?)
         })
@@ -78,7 +89,7 @@ impl MysqlSession {
 
     pub(super) async fn read_table_list(&self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
         let statement = Statement::read_only(TABLE_LIST_QUERY).with_display_text("SELECT the names of the tables");
-        self.read(statement, INVENTORY_TIMEOUT, |answer| {
+        self.read(statement, self.scan_timeout().await?, |answer| {
             let mut tables = BTreeMap::new();
             for row in rows(answer, 0) {
                 tables.insert(display_column(row, "name")?, display_column(row, "created")?);
@@ -94,7 +105,7 @@ impl MysqlSession {
              {IS_HIDDEN_QUERY}; {READ_ONLY_SCHEMAS_QUERY}; {ROW_ESTIMATES_QUERY}; {ENCRYPTION_QUERY}"
         ))
         .with_display_text("SELECT the tables and their storage engines");
-        let tables = self.read(statement, INVENTORY_TIMEOUT, |answer| {
+        let tables = self.read(statement, self.scan_timeout().await?, |answer| {
             let names = |index| rows(answer, index).iter().map(|row| display_column(row, "name"));
             let mut tables = TableInventory {
                 innodb: names(1).collect::<Result<_, _>>()?,

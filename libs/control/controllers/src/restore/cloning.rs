@@ -89,16 +89,11 @@ async fn follow_clone(attempt: &impl Attempt, group: &Group, spec: &SiteSpec) ->
         match Site::open(attempt, group, spec).await {
             Ok(site) if site.seen.clone_session.is_none() => return Ok(()),
             Ok(mut site) => {
-                if let Ok(Some((copied, total))) = site.session.get()?.clone_progress().await {
-                    if std::mem::replace(&mut known, copied) != copied {
-                        since = clock.monotonic();
-                    }
-                    attempt.report(format!(
-                        "\"{}\": {} of {} MiB",
-                        spec.name,
-                        copied.min(total) >> 20,
-                        total >> 20
-                    ));
+                if let Ok(Some(completion)) = site.session.get()?.clone_progress().await
+                    && std::mem::replace(&mut known, completion.done) != completion.done
+                {
+                    since = clock.monotonic();
+                    attempt.report(format!("\"{}\": {}", spec.name, completion.describe_bytes()));
                 }
             }
             Err(_) => attempt.report(describe_absence(

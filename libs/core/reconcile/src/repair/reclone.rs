@@ -38,6 +38,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::progress::Completion;
 use bloodraven_types::reclone::RecloneConsent;
 use bloodraven_types::{Group, ProblemCode, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, plugin};
 
@@ -108,9 +109,32 @@ pub enum Progress {
 pub fn deadline(group: &Group, reclone: &Reclone) -> Timestamp {
     let restore = restore::deferred::server(group, &reclone.site).and(restore::in_effect(group));
     let needed = restore.and_then(|restore| Some(restore.completion_time?.since(restore.start_time) * 4));
-    reclone
-        .start_time
+    (reclone.progress_time.unwrap_or(reclone.start_time))
         .after(group.spec.clone_timeout.get().max(needed.unwrap_or_default()))
+}
+
+/// The record with a running clone's progress, if that has reached another percent.
+///
+/// Only an attempt that gets further than all earlier ones postpones the [`deadline`], so attempts that keep failing end.
+pub fn with_progress(reclone: &Reclone, completion: Completion, now: Timestamp) -> Option<Reclone> {
+    let donor = reclone.donor.as_ref().filter(|_| completion.total > 0)?;
+    let recorded = Completion {
+        done: reclone.copied_bytes.unwrap_or_default(),
+        ..completion
+    };
+    let mut next = reclone.clone();
+    if completion.percent() > recorded.percent() {
+        (next.copied_bytes, next.progress_time) = (Some(completion.done), Some(now.whole_seconds()));
+    }
+    // The time left changes all the time, which is not worth a write.
+    let action = format!("cloning from site \"{donor}\": ");
+    if !reclone
+        .message
+        .starts_with(&format!("{action}{}%", completion.percent()))
+    {
+        next.message = action + &completion.describe_bytes();
+    }
+    (next != *reclone).then_some(next)
 }
 
 /// Checks a request against the record only.
@@ -348,6 +372,8 @@ pub fn new_reclone(request: &RecloneRequest, survey: &Survey, now: Timestamp) ->
         donor: None,
         start_time: now,
         completion_time: None,
+        copied_bytes: None,
+        progress_time: None,
         attempts: 0,
         least_transaction_count: 0,
         discarded_gtid: (!own.is_empty() && own.len() <= MAX_GTID_SET_BYTES).then_some(own),

@@ -46,7 +46,7 @@ pub struct GroupSpec {
     pub durability: Option<Durability>,
     /// Settings for `durability: SemiSync`.
     pub semi_sync: SemiSyncSpec,
-    /// The timeout for recloning a site from another site.
+    /// How long a reclone may go without progress. Each further percent of the data counts as progress.
     pub clone_timeout: ConfigDuration,
     /// The timeout for killing the application sessions that remain on a former primary.
     pub connection_drain_timeout: ConfigDuration,

@@ -91,6 +91,8 @@ fn a_site_is_unavailable_during_its_reclone() {
             source_delay_seconds: None,
             incomplete: false,
             automatic_retries: None,
+            copied_bytes: None,
+            progress_time: None,
             message: String::new(),
         }));
         assert_eq!(is_available(&group, PDX), available, "{phase:?}");

@@ -1,6 +1,7 @@
 //! Recloning a site: which requests are accepted, which donor is used, and how a site without data is treated.
 
 use std::assert_matches;
+use std::time::Duration;
 
 use bloodraven_failover::Refusal;
 use bloodraven_failover::emergency::choose_target;
@@ -8,13 +9,14 @@ use bloodraven_failover::planned::validate;
 use bloodraven_group::probe_results::{self, ProbeError};
 use bloodraven_group::site_data::has_no_data;
 use bloodraven_reconcile::repair::reclone::{
-    Progress, RequestDecision, SurveyError, check_discarded, evaluate_request, new_reclone, progress,
-    replication_obstacle, survey,
+    Progress, RequestDecision, SurveyError, check_discarded, deadline, evaluate_request, new_reclone, progress,
+    replication_obstacle, survey, with_progress,
 };
 use bloodraven_types::emergency::Surveyed;
 use bloodraven_types::enums::{ConvergenceReason, ReclonePhase, Unpromotable};
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::ClaimKind;
+use bloodraven_types::progress::Completion;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{Group, Reason, Reclone, RecloneRequest, WaitReason};
 
@@ -208,4 +210,33 @@ fn a_site_without_data_is_not_a_candidate() {
     };
     assert_eq!(reason, WaitReason::RecoveryInFlight);
     assert!(detail.contains("being recloned"), "{detail}");
+}
+
+/// A clone that advances may take longer than `cloneTimeout`, but not one that stands still or repeats a failed attempt's work.
+#[test]
+fn only_new_progress_postpones_the_deadline() {
+    let group = group_with_reclone(ReclonePhase::Cloning);
+    let mut reclone = group.status.reclone.as_deref().unwrap().clone();
+    reclone.donor = Some(site(IAD));
+    for (seconds, mebibytes, is_written, end) in [
+        (3000, 100, true, 6600),
+        (6000, 200, true, 9600),
+        (7000, 201, false, 9600),
+        (8000, 150, true, 9600),
+        (9000, 250, true, 12_600),
+    ] {
+        let completion = Completion {
+            done: mebibytes << 20,
+            total: 1000 << 20,
+            elapsed: Duration::from_secs(seconds),
+        };
+        let next = with_progress(&reclone, completion, at(seconds.cast_signed()));
+        assert_eq!(next.is_some(), is_written, "{seconds}");
+        reclone = next.unwrap_or(reclone);
+        assert_eq!(deadline(&group, &reclone), at(end), "{seconds}");
+    }
+    assert_eq!(
+        reclone.message,
+        "cloning from site \"iad\": 25% of 1000 MiB, about 7 h 30 min left"
+    );
 }

@@ -12,6 +12,7 @@ use bloodraven_ports::{
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::ScheduledEvent;
+use bloodraven_types::progress::Completion;
 use bloodraven_types::relay_log::RelayLogFiles;
 use bloodraven_types::session::NamedSession;
 use bloodraven_types::source::SourceSpec;
@@ -317,8 +318,8 @@ impl DatabaseSession for SimSession {
     }
 
     /// The simulated data has no size.
-    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
-        self.inspect(|_, _| Some((0, 0))).await
+    async fn clone_progress(&mut self) -> Result<Option<Completion>, DatabaseError> {
+        self.inspect(|_, _| Some(Completion::default())).await
     }
 
     /// A simulated clone takes no time, unless its statement is delayed.

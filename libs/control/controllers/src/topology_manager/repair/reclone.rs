@@ -106,7 +106,7 @@ pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str
                 &group,
                 owner,
                 reclone,
-                "the clone exceeded spec.cloneTimeout and was cancelled",
+                "the clone made no progress within spec.cloneTimeout and was cancelled",
             )
             .await
         }

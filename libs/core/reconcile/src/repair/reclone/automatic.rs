@@ -173,6 +173,8 @@ pub fn refused_reclone(group: &Group, site: &SiteName, error: &SurveyError, now:
         discarded_transaction_count: 0,
         source_delay_seconds: None,
         incomplete: false,
+        copied_bytes: None,
+        progress_time: None,
         automatic_retries: Some(count_retries(group)),
         message: error.to_string(),
     })

@@ -112,6 +112,61 @@ async fn a_dump_copies_everything() -> TestResult {
     Ok(stack.down().await?)
 }
 
+/// Tables that are written by several sessions, or get their indexes last, keep their definitions, rows and constraints, and
+/// one without a key keeps the order of its rows.
+#[tokio::test(flavor = "multi_thread")]
+async fn large_tables_keep_their_definitions() -> TestResult {
+    const TABLES: [(&str, &str); 6] = [
+        (
+            "parent",
+            "PRIMARY KEY (id), KEY z (n) INVISIBLE, UNIQUE KEY a (text(9), id DESC) COMMENT 'a, (b'",
+        ),
+        ("named", "PRIMARY KEY (id), UNIQUE KEY (n)"),
+        (
+            "child",
+            "PRIMARY KEY (id), FOREIGN KEY (n) REFERENCES named (n) ON DELETE CASCADE, KEY (text(3)), FOREIGN KEY (id) REFERENCES parent (id)",
+        ),
+        (
+            "counted",
+            "PRIMARY KEY (n), number INT NOT NULL AUTO_INCREMENT, KEY (number)",
+        ),
+        (
+            "parted",
+            "PRIMARY KEY (id), KEY (n)) PARTITION BY HASH (id) (PARTITION p, PARTITION q",
+        ),
+        ("unordered", "KEY (text(3))"),
+    ];
+    let source = OutsideServer::up(None).await?;
+    for (name, keys) in TABLES {
+        let create = format!(
+            "USE app; CREATE TABLE {name} (id INT NOT NULL, n INT NOT NULL, text TEXT, {keys}); \
+             INSERT INTO {name} (id, n, text) SELECT id, 30000 - id, CONCAT(SHA2(id, 512), CHAR(39, 92, 92, 39)) \
+             FROM JSON_TABLE(CONCAT('[', REPEAT('0,', 29998), '0]'), '$[*]' COLUMNS (id FOR ORDINALITY)) numbers; ANALYZE TABLE {name}"
+        );
+        source.execute(&create).await?;
+    }
+    let mut options = StackOptions::for_test("large-tables");
+    options.lab.sites.truncate(1);
+    let stack = source.start_standby(options).await?;
+    stack.seed(&[]).await?;
+    let (mut theirs, mut ours) = (source.root().await?, stack.lab().mysql("iad").await?);
+    for (name, _) in TABLES {
+        for query in [
+            format!("SHOW CREATE TABLE app.{name}"),
+            format!("SELECT CONCAT(id, '/', n), text FROM app.{name}"),
+        ] {
+            let expected: Vec<(String, String)> = theirs.query(&query).await?;
+            assert!(ours.query::<(String, String), _>(&query).await? == expected, "{query}");
+        }
+    }
+    let alterations: Option<(String, u32)> = ours.query_first("SHOW GLOBAL STATUS LIKE 'Com_alter_table'").await?;
+    assert!(
+        alterations.is_some_and(|(_, count)| count >= 7),
+        "no index was deferred"
+    );
+    Ok(stack.down().await?)
+}
+
 async fn event_status(stack: &Stack) -> TestResult<Option<String>> {
     let query = "SELECT status FROM information_schema.events WHERE event_name = 'nightly'";
     Ok(stack.lab().mysql("iad").await?.query_first(query).await?)

@@ -13,6 +13,7 @@ use bloodraven_ports::{
 use bloodraven_reconcile::repair::reclone as rule;
 use bloodraven_reconcile::repair::reclone::{Inventories, Survey, automatic};
 use bloodraven_types::enums::ReclonePhase;
+use bloodraven_types::progress::Completion;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
 
@@ -95,7 +96,7 @@ async fn read_progress<P: Ports>(
     ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
-) -> Result<Option<(u64, u64)>, Blocked> {
+) -> Result<Option<Completion>, Blocked> {
     let mut session = ctx.sessions.take_verified(&address(group, site)?).await?;
     let progress = session.clone_progress().await?;
     ctx.sessions.put(session);
@@ -145,22 +146,11 @@ pub(super) async fn report_progress<P: Ports>(
 ) -> Result<RecloneProgress, Blocked> {
     // The server may be restarting already. During a failover, a write would conflict with the status writer's.
     if claim::holder(group) == Claim::Free
-        && let Ok(Some((copied, total))) = read_progress(ctx, group, &reclone.site).await
-        && let Some((donor, percent)) = reclone
-            .donor
-            .as_ref()
-            .zip(copied.saturating_mul(100).checked_div(total))
+        && let Ok(Some(completion)) = read_progress(ctx, group, &reclone.site).await
+        && let Some(next) = rule::with_progress(&reclone, completion, ctx.clock.now())
+        && let Err(error) = write_reclone_status(ctx, group, next).await
     {
-        let message = format!(
-            "cloning from site \"{donor}\": {}% of {} MiB",
-            percent.min(100),
-            total >> 20
-        );
-        if message != reclone.message
-            && let Err(error) = write_reclone_status(ctx, group, Reclone { message, ..reclone }).await
-        {
-            tracing::debug!(group = %group.key, %error, "could not record the progress of a clone");
-        }
+        tracing::debug!(group = %group.key, %error, "could not record the progress of a clone");
     }
     Ok(RecloneProgress::Waiting)
 }
