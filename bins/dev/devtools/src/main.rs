@@ -1,6 +1,7 @@
 //! bloodraven-devtools: development tasks that use real servers. It is built and started by `cargo xtask lab`,
 //! `cluster`, `compose`, `chaos`, `demo` and `bench`.
 
+mod applications;
 mod bench;
 mod cluster;
 mod comparison;
@@ -8,6 +9,7 @@ mod compose;
 mod demo;
 mod emergency;
 mod lab;
+mod percentiles;
 mod situations;
 
 use std::process::ExitCode;
@@ -36,6 +38,10 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
             BenchKind::Proxy(options) => bench::proxy::overhead::run(workspace, options),
             BenchKind::Rejoin { megabytes } => bench::rejoin::run(workspace, megabytes),
             BenchKind::Backup { megabytes } => bench::backup::run(workspace, megabytes),
+            BenchKind::Data(options) => bench::data::run(workspace, options),
+            BenchKind::Durability(options) => bench::durability::run(workspace, options),
+            BenchKind::LargeLog(options) => bench::large_log::run(workspace, options),
+            BenchKind::Kubernetes(options) => cluster::bench_outages(workspace, options),
             BenchKind::NodeLoss(options) => cluster::bench_node_loss(workspace, options),
             BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
         },

@@ -120,7 +120,7 @@ fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
 /// Installs the servers, builds the binaries, and executes devtools to run a benchmark.
 fn bench(workspace: &Workspace, options: &Bench) -> anyhow::Result<()> {
     let what = "the benchmark";
-    let needed = if matches!(options.kind, BenchKind::NodeLoss(_)) {
+    let needed = if matches!(options.kind, BenchKind::NodeLoss(_) | BenchKind::Kubernetes(_)) {
         // It measures the binaries in the image.
         Prerequisites {
             what,
@@ -128,7 +128,7 @@ fn bench(workspace: &Workspace, options: &Bench) -> anyhow::Result<()> {
             build: Build::ClusterTest,
             release: false,
         }
-    } else if matches!(options.kind, BenchKind::Backup { .. }) {
+    } else if matches!(options.kind, BenchKind::Backup { .. } | BenchKind::Data(_)) {
         Prerequisites {
             what,
             parts: BACKUP_PARTS,

@@ -18,18 +18,25 @@ pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
 
 /// Like [`get`], for a request that takes longer.
 pub async fn get_within(timeout: Duration, address: SocketAddr, path: &str) -> Option<(u16, String)> {
-    send(timeout, address, &format!("GET {path}"), "").await
+    send(timeout, address, &format!("GET {path}"), "", "").await
 }
 
 /// Like [`get`], for a POST request.
 pub(crate) async fn post(address: SocketAddr, path: &str, body: &str) -> Option<(u16, String)> {
-    send(POST_TIMEOUT, address, &format!("POST {path}"), body).await
+    send(POST_TIMEOUT, address, &format!("POST {path}"), "", body).await
 }
 
-async fn send(timeout: Duration, address: SocketAddr, target: &str, body: &str) -> Option<(u16, String)> {
+/// Sends any request, such as `GET /`. Each of the further `headers` ends with a line break.
+pub async fn send(
+    timeout: Duration,
+    address: SocketAddr,
+    target: &str,
+    headers: &str,
+    body: &str,
+) -> Option<(u16, String)> {
     // With HTTP/1.0 the response is not chunked and ends when the connection closes.
     let length = body.len();
-    let request = format!("{target} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{body}");
+    let request = format!("{target} HTTP/1.0\r\nHost: {address}\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
     tokio::time::timeout(timeout, exchange(address, &request))
         .await
         .ok()?

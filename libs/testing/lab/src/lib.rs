@@ -73,7 +73,7 @@ pub use faults::{
     Direction, FaultNetwork, HttpFault, HttpFaultProxy, HttpRule, LinkFault, LinkHandle, LinkRule, RuleHandle,
 };
 pub use files::{random_hex, write_private};
-pub use http::{get as http_get, get_within as http_get_within};
+pub use http::{get as http_get, get_within as http_get_within, send as http_send};
 pub use lab::Lab;
 pub use leaks::{find_files_with, find_leak};
 pub use manifests::{AccountName, apply as apply_manifests};

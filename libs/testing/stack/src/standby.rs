@@ -207,6 +207,14 @@ impl Stack {
     /// Stores the account for the source, and gives each server an administrator, before the sidecars start.
     async fn prepare_for_source(&self, source: &Credentials) -> Result<(), StackError> {
         self.store_source_account(&follower(source)).await?;
+        self.add_administrator().await
+    }
+
+    /// Gives each server the account of [`Stack::administrator`], before the sidecars start.
+    ///
+    /// # Errors
+    /// If a server refuses it.
+    pub async fn add_administrator(&self) -> Result<(), StackError> {
         let password = &self.lab.credentials().valkey.password;
         files::write_private(&self.dir.join("admin-password"), password)?;
         // The lock keeps the guard from fencing the server meanwhile.

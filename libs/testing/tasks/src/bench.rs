@@ -29,6 +29,15 @@ pub enum BenchKind {
         #[arg(long, default_value_t = 10)]
         runs: usize,
     },
+    /// Measure the write outage of planned failovers and crashes on three Kubernetes nodes: directly, through the Service
+    /// and through the proxy. It has the requirements of `node-loss`.
+    Kubernetes(Outages),
+    /// Measure the write outage after the primary is killed, with empty binary logs and with full ones that are not in memory.
+    LargeLog(LargeLog),
+    /// Measure sysbench's writes under the default durability and under `Async`, beside plain replication. It needs sysbench.
+    Durability(Durability),
+    /// Measure everything that copies or reads all data, on a disk, beside a bare clone and, if it is installed, mydumper.
+    Data(Data),
     /// Measure the outages after the primary's node loses power, on three Kubernetes nodes. Requires root, and the images of
     /// `cargo xtask images --from-packages`.
     NodeLoss(NodeLoss),
@@ -58,7 +67,7 @@ pub enum BenchKind {
 /// The options of the benchmarks that can measure another release too.
 #[derive(Debug, Args)]
 pub struct Comparison {
-    /// Also measure the release in this checkout. Its binaries must be in its `target/release`; `node-loss` uses its charts.
+    /// Also measure the release in this checkout. Its binaries must be in its `target/release`; on Kubernetes, its charts are used.
     #[arg(long, value_name = "DIRECTORY")]
     pub baseline: Option<PathBuf>,
     /// Also write the results to this file.
@@ -118,6 +127,8 @@ pub enum FleetPart {
     OneGroup,
     /// What the simulated groups cost the controllers.
     ManyGroups,
+    /// How long the plugin's verbs and the console take, before and after the simulated groups are created.
+    Plugin,
 }
 
 /// The options of `cargo xtask bench switchover`.
@@ -166,15 +177,90 @@ pub enum BenchCache {
 /// The options of `cargo xtask bench node-loss`.
 #[derive(Debug, Args)]
 pub struct NodeLoss {
-    /// The cluster.
+    /// The clusters and the output.
     #[command(flatten)]
-    pub cluster: ThreeNodes,
+    pub clusters: Clusters,
     /// Power losses for each case.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub runs: u16,
     /// Measure only these cases.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<NodeLossCase>,
+}
+
+/// The options of `cargo xtask bench kubernetes`.
+#[derive(Debug, Args)]
+pub struct Outages {
+    /// The clusters and the output.
+    #[command(flatten)]
+    pub clusters: Clusters,
+    /// Planned failovers.
+    #[arg(long, default_value_t = 30)]
+    pub runs: u16,
+    /// How many times to kill mysqld.
+    #[arg(long, default_value_t = 5)]
+    pub crashes: u16,
+}
+
+/// The options of `cargo xtask bench large-log`.
+#[derive(Debug, Args)]
+pub struct LargeLog {
+    /// Crashes for each case.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    pub runs: u16,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
+}
+
+/// The options of `cargo xtask bench durability`.
+#[derive(Debug, Args)]
+pub struct Durability {
+    /// Round-trip times between the sites, in milliseconds.
+    #[arg(long, value_delimiter = ',', default_value = "0,2,70", value_parser = clap::value_parser!(u32).range(..=500))]
+    pub rtt: Vec<u32>,
+    /// How long each case is measured.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=3_600))]
+    pub seconds: u32,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
+}
+
+/// The options of `cargo xtask bench data`.
+#[derive(Debug, Args)]
+pub struct Data {
+    /// Sizes of the data, in MB. There is a table for every 10 MB, and the first has half of the data. The benchmark needs
+    /// four times as much disk space in the cache directory.
+    #[arg(long, value_delimiter = ',', default_value = "2000,20000", value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    pub megabytes: Vec<u32>,
+    /// Measure only these parts.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub only: Vec<DataPart>,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
+}
+
+/// The parts of `cargo xtask bench data`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum DataPart {
+    /// `seed`, beside mydumper.
+    Seed,
+    /// The time that `seed` spends on each empty table at 70 ms from its source.
+    DistantSeed,
+    /// Encrypting the existing tables.
+    Encryption,
+    /// A base backup, its verification, both kinds of restore, `verify` and a reclone.
+    Group,
+}
+
+/// The options of the benchmarks on Kubernetes.
+#[derive(Debug, Args)]
+pub struct Clusters {
+    /// The cluster.
+    #[command(flatten)]
+    pub cluster: ThreeNodes,
     /// The baseline and the output.
     #[command(flatten)]
     pub comparison: Comparison,

@@ -191,23 +191,20 @@ pub struct ClusterTest {
     /// Test backups, and the restore after the namespace is deleted, instead.
     #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "kubeconfig"])]
     pub restore: bool,
-    /// Measure the write outages of three planned failovers and three crashes instead.
-    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore"])]
-    pub outages: bool,
     /// Test the encryption of a running group, two key rotations, and a restore into a new group instead.
-    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "kubeconfig"])]
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "kubeconfig"])]
     pub encryption: bool,
     /// Test the caches instead: a rollout that leaves MySQL alone, and snapshot upgrades.
-    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption"])]
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "encryption"])]
     pub cache: bool,
     /// Test standbys instead: a move in from a plain server, and then to a second group and back.
-    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption", "cache", "kubeconfig"])]
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "encryption", "cache", "kubeconfig"])]
     pub standby: bool,
     /// Compare Helm's installation with one in Argo CD's manner instead. With `--upgrade-from`, upgrade one that has Secrets of its own.
-    #[arg(long, conflicts_with_all = ["rejoin", "restore", "outages", "encryption", "cache", "standby"])]
+    #[arg(long, conflicts_with_all = ["rejoin", "restore", "encryption", "cache", "standby"])]
     pub secrets: bool,
     /// Test everyday chores instead: declared accounts, a rotated password, `top` and `shell`.
-    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "outages", "encryption", "cache", "standby", "secrets"])]
+    #[arg(long, conflicts_with_all = ["upgrade_from", "rejoin", "restore", "encryption", "cache", "standby", "secrets"])]
     pub chores: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]

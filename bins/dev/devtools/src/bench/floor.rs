@@ -9,9 +9,9 @@ use bloodraven_stack::ledger_report::{Ledger, prepare};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use super::clients::{self, Probe};
 use super::results::Setup;
 use super::switchover::{HOME, REMOTE};
+use crate::applications::{self, Probe};
 
 /// Three servers like the stack's. The statements are sent from the site [`HOME`].
 pub(super) struct Floor {
@@ -37,8 +37,8 @@ impl Floor {
             }]);
             (relays, delay)
         });
-        clients::create_probe_table(&lab, HOME).await?;
-        let table = clients::load_options(&lab, &[], setup.inserts_per_s).table_name()?;
+        applications::create_probe_table(&lab, HOME).await?;
+        let table = applications::load_options(&lab, &[], setup.inserts_per_s).table_name()?;
         prepare(&mut lab.mysql(HOME).await?, &table).await?;
         let floor = Self { setup, lab, network };
         floor.attach(REMOTE, HOME).await?;
@@ -74,8 +74,8 @@ impl Floor {
         failover: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<Duration> {
         let addresses = [self.lab.site(source)?.address(), self.lab.site(target)?.address()];
-        let _idle = clients::open_idle_sessions(&self.lab, source, self.setup.sessions).await?;
-        let load = clients::load_options(&self.lab, &addresses, self.setup.inserts_per_s);
+        let _idle = applications::open_idle_sessions(&self.lab, source, self.setup.sessions).await?;
+        let load = applications::load_options(&self.lab, &addresses, self.setup.inserts_per_s);
         let load = Ledger::start(&load, self.lab.dir().join("ledger.sqlite"))?;
         let probe = Probe::start(&self.lab, &addresses).await?;
         let start = Instant::now();

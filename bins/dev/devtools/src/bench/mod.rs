@@ -6,10 +6,15 @@
 
 pub(crate) mod backup;
 mod chart;
-mod clients;
+pub(crate) mod data;
+pub(crate) mod durability;
 pub(crate) mod fleet;
 mod floor;
+pub(crate) mod large_log;
+mod memory;
 mod orchestrator;
+mod orders;
+mod peers;
 pub(crate) mod proxy;
 pub(crate) mod rejoin;
 mod results;

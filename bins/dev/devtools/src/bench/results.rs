@@ -8,6 +8,8 @@ use bloodraven_stack::ledger_report::Report;
 use comfy_table::{Table, presets};
 use serde::Serialize;
 
+use crate::percentiles::Percentiles;
+
 /// The conditions of a measurement.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Setup {
@@ -35,13 +37,6 @@ pub(super) struct Sample {
     pub(super) service: Duration,
     /// When each message was sent, counted from the command to fence.
     pub(super) steps: BTreeMap<&'static str, Duration>,
-}
-
-/// Nearest-rank percentiles in milliseconds. With up to 99 samples, `p99` is the maximum.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(super) struct Percentiles {
-    pub(super) p50: f64,
-    pub(super) p99: f64,
 }
 
 #[derive(Debug, Serialize)]
@@ -73,22 +68,6 @@ impl Setup {
     }
 }
 
-impl Percentiles {
-    fn of(durations: impl Iterator<Item = Duration>) -> Self {
-        let mut sorted: Vec<Duration> = durations.collect();
-        sorted.sort_unstable();
-        let percentile = |percent: usize| {
-            let rank = (sorted.len() * percent).div_ceil(100);
-            let duration = sorted.get(rank.saturating_sub(1)).copied().unwrap_or_default();
-            (duration.as_secs_f64() * 10_000.0).round() / 10.0
-        };
-        Self {
-            p50: percentile(50),
-            p99: percentile(99),
-        }
-    }
-}
-
 impl Case {
     /// `report` covers all failovers of the setup.
     pub(super) fn new(setup: Setup, controllers: Controllers, samples: &[Sample], report: &Report) -> Self {
@@ -97,9 +76,7 @@ impl Case {
             steps.entry(name).or_default().push(*time);
         }
         let usual = steps.into_iter().filter(|(_, times)| times.len() * 2 > samples.len());
-        let mut steps_ms: Vec<_> = usual
-            .map(|(name, times)| (name, Percentiles::of(times.into_iter()).p50))
-            .collect();
+        let mut steps_ms: Vec<_> = usual.map(|(name, times)| (name, Percentiles::of(times).p50)).collect();
         steps_ms.sort_by(|a, b| a.1.total_cmp(&b.1));
         let percentiles = |outage: fn(&Sample) -> Duration| Percentiles::of(samples.iter().map(outage));
         Self {
@@ -192,19 +169,5 @@ impl fmt::Display for Results {
             );
         }
         write!(f, "\nWrite outage in milliseconds, p50 / p99\n{}", table.trim_fmt())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Percentiles are values that were measured, and the 99th of a small sample is its maximum.
-    #[test]
-    fn percentiles_use_the_nearest_rank() {
-        let of = |count| Percentiles::of((1..=count).rev().map(Duration::from_millis));
-        assert_eq!(of(1), Percentiles { p50: 1.0, p99: 1.0 });
-        assert_eq!(of(30), Percentiles { p50: 15.0, p99: 30.0 });
-        assert_eq!(of(200), Percentiles { p50: 100.0, p99: 198.0 });
     }
 }

@@ -11,10 +11,10 @@ use bloodraven_tasks::bench::Switchover;
 use bloodraven_types::Phase;
 use serde_json::json;
 
-use super::clients::{self, Probe};
 use super::floor::Floor;
 use super::orchestrator::Orchestrator;
 use super::results::{Case, Controllers, Sample, Setup};
+use crate::applications::{self, Probe};
 
 /// The site of the controllers, and the first primary.
 pub(super) const HOME: &str = "iad";
@@ -41,7 +41,7 @@ pub(super) async fn measure(workspace: &Workspace, setup: Setup, options: &Switc
     let stack = Box::pin(Stack::up(stack_options(workspace, setup, config))).await?;
     let network = stack.network().ok();
     let _distance = network.map(|network| network.spread_sites(HOME, setup.round_trip()));
-    clients::create_probe_table(stack.lab(), HOME).await?;
+    applications::create_probe_table(stack.lab(), HOME).await?;
 
     let mut samples: BTreeMap<Controllers, Vec<Sample>> = BTreeMap::new();
     let directions = [(HOME, REMOTE, Controllers::Source), (REMOTE, HOME, Controllers::Target)];
@@ -83,8 +83,8 @@ fn stack_options(workspace: &Workspace, setup: Setup, mysqld_config: Vec<String>
 /// Runs one planned failover under load. The load stops afterwards, so that it does not slow the floor down.
 async fn fail_over(stack: &Stack, setup: Setup, target: &str) -> anyhow::Result<Sample> {
     let (lab, source) = (stack.lab(), stack.wait_until_settled().await?);
-    let _idle = clients::open_idle_sessions(lab, &source, setup.sessions).await?;
-    let load = clients::load_options(lab, &[stack.service()], setup.inserts_per_s);
+    let _idle = applications::open_idle_sessions(lab, &source, setup.sessions).await?;
+    let load = applications::load_options(lab, &[stack.service()], setup.inserts_per_s);
     let load = stack.start_ledger_with(&load).await?;
     let direct = Probe::start(lab, &[lab.site(&source)?.address(), lab.site(target)?.address()]).await?;
     let service = Probe::start(lab, &[stack.service()]).await?;

@@ -61,7 +61,11 @@ impl Group<'_> {
     /// Kills the primary's mysqld, and waits for the emergency failover.
     pub(super) fn kill_primary(self) -> anyhow::Result<()> {
         let primary = self.primary()?;
-        self.lose_primary(|| self.run_script(&primary, "kill -9 $(cat /run/mysqld/mysqld.pid)"))
+        self.lose_primary(|| self.kill_mysqld(&primary))
+    }
+
+    pub(super) fn kill_mysqld(self, site: &str) -> anyhow::Result<String> {
+        self.run_script(site, "kill -9 $(cat /run/mysqld/mysqld.pid)")
     }
 
     /// Sends `SIGTERM` to the primary's mysqld, without the `preStop` hook. Checks that the shutdown library disconnects the clients

@@ -15,7 +15,7 @@ mod writer;
 use std::path::Path;
 
 use anyhow::bail;
-use bloodraven_tasks::bench::NodeLoss;
+use bloodraven_tasks::bench::{Clusters, NodeLoss, Outages};
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::nodes::{NodeAction, ThreeNodes};
 use bloodraven_tasks::{Workspace, cli};
@@ -62,6 +62,19 @@ pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<
 
 /// Runs `cargo xtask bench node-loss`.
 pub(crate) fn bench_node_loss(workspace: &Workspace, options: &NodeLoss) -> anyhow::Result<()> {
+    compare_clusters(workspace, &options.clusters, |bed| nodes::bench::run(bed, options))
+}
+
+/// Runs `cargo xtask bench kubernetes`.
+pub(crate) fn bench_outages(workspace: &Workspace, options: &Outages) -> anyhow::Result<()> {
+    compare_clusters(workspace, &options.clusters, |bed| nodes::outages::run(bed, options))
+}
+
+fn compare_clusters<T: serde::Serialize>(
+    workspace: &Workspace,
+    options: &Clusters,
+    measure: impl Fn(&Testbed<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<()> {
     let baseline = ThreeNodes {
         image: options.baseline_image.clone(),
         running: None,
@@ -72,9 +85,7 @@ pub(crate) fn bench_node_loss(workspace: &Workspace, options: &NodeLoss) -> anyh
         } else {
             &options.cluster
         };
-        with_charts_on_three_nodes(workspace, &release.checkout, cluster, &nodes::bench::VALUES, |bed| {
-            nodes::bench::run(bed, options)
-        })
+        with_charts_on_three_nodes(workspace, &release.checkout, cluster, &nodes::bench::VALUES, &measure)
     })
     .map(drop)
 }
@@ -144,7 +155,7 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
     }
     let mut images = Images::from_local_build(workspace, &options.image)?;
     images.older_bloodraven.clone_from(&options.old_image);
-    let takes_backups = !options.rejoin && !options.outages && !options.cache && !options.chores && !options.secrets;
+    let takes_backups = !options.rejoin && !options.cache && !options.chores && !options.secrets;
     images.s3 = takes_backups.then(images::build_s3_server).transpose()?;
     let cluster = up(&options.name, 1, &images)?;
     let outcome = test::run(&Client::new(workspace, &cluster.kubeconfig())?, &images, options);

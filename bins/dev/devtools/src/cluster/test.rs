@@ -39,8 +39,6 @@ const WITH_ROLLOUT: [&str; 3] = [
 ];
 /// Makes commits wait while no replica is connected, so that a killed primary has a tail to rewind.
 const WITH_FLOOR: [&str; 2] = ["spec.durability=SemiSync", "spec.replication.rejoin=Automatic"];
-/// The kubelet waits longer after each crash before it restarts a container.
-const OUTAGE_SAMPLES: usize = 3;
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 const JOB_TIMEOUT: Duration = Duration::from_secs(300);
@@ -72,8 +70,7 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         );
     }
     // A group of an earlier release must keep its manual rollouts without any value.
-    let has_defaults =
-        options.upgrade_from.is_some() || options.rejoin || options.chores || options.secrets || options.outages;
+    let has_defaults = options.upgrade_from.is_some() || options.rejoin || options.chores || options.secrets;
     let images = &Images {
         is_rolled_out_by_hand: !has_defaults,
         ..images.clone()
@@ -91,7 +88,6 @@ pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> an
         None if options.cache => steps.test_cache(),
         None if options.standby => steps.test_standby(),
         None if options.chores => steps.test_chores(),
-        None if options.outages => steps.measure_outages(),
         None if options.secrets => steps.test_rendered_installation(),
         None => steps.test_guides(),
         Some(checkout) if options.secrets => steps.test_upgrade_with_own_secrets(checkout),
@@ -317,34 +313,6 @@ impl<'a> Steps<'a> {
             self.install_group(self.images.mysql.as_ref(), &[]),
         )?;
         self.back_up_and_restore(&Writer::start(self.client, GROUP)?)
-    }
-
-    /// Measures a healthy group with the default durability.
-    fn measure_outages(&self) -> anyhow::Result<()> {
-        self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
-        self.report(
-            "the group is Ready",
-            self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN]),
-        )?;
-        let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
-        let settle = || {
-            group.wait_until_protected()?;
-            let sites = group.field("{.spec.sites[*].name}")?.split_whitespace().count();
-            group.wait_for("{.status.sites[*].replicating}", |found| {
-                found.matches("true").count() + 1 == sites
-            })
-        };
-        for _ in 0..OUTAGE_SAMPLES {
-            settle()?;
-            self.measure(&writer, "a planned failover moved the primary", || {
-                capture_stdout(&mut self.client.plugin(&["promote", GROUP, "--wait"])).map(drop)
-            })?;
-        }
-        for _ in 0..OUTAGE_SAMPLES {
-            settle()?;
-            self.measure(&writer, "a killed primary was replaced", || group.kill_primary())?;
-        }
-        self.finish(&writer)
     }
 
     /// Tests that a group restores its own redundancy.

@@ -1,26 +1,25 @@
 //! `cargo xtask bench backup`: compares a backup and a restore through S3 with a bare clone and with logical dumps.
 
-mod data;
 mod in_place;
-mod others;
 mod replay;
 
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use bloodraven_stack::{Component, Stack, StackOptions, Storage};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::backup::{OperationKind, RestoreRequest};
 use mysql_async::prelude::Queryable as _;
 
-use self::others::LogicalTool;
-use super::switchover::HOME;
+use super::memory::{peak_mebibytes, run_sampled};
+use super::orders::Orders;
+use super::peers::{self, BUFFER_POOL, LogicalTool};
+use super::switchover::{HOME, REMOTE};
 use crate::demo::until_interrupted;
 
-/// The same for the sites, the scratch server and the targets of the logical restores.
-const BUFFER_POOL: &str = "--innodb-buffer-pool-size=512M";
+/// Enough for the logical tools to work in parallel.
+const TABLES: u64 = 8;
 const LOAD_DURATION: Duration = Duration::from_secs(20);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -28,7 +27,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 struct Case {
     stack: Stack,
     megabytes: u32,
-    data: data::Loaded,
+    data: Orders,
 }
 
 pub(crate) fn run(workspace: &Workspace, sizes: &[u32]) -> Result<()> {
@@ -46,11 +45,19 @@ async fn measure(workspace: &Workspace, megabytes: u32) -> Result<()> {
     case.stack.wait_for_success(&id).await?;
     case.print_row("Bloodraven: backup, checked", started.elapsed(), case.archiver_peak());
     let restore = case.measure_extract().await?;
-    case.measure_clone().await?;
+    case.print_row("bare clone", peers::measure_clone(&case.stack, REMOTE).await?, None);
     let mut logical = Vec::new();
     for tool in [LogicalTool::Mydumper, LogicalTool::Mysqldump] {
-        match case.measure_logical(tool).await {
-            Ok(time) => logical.extend(time),
+        match tool
+            .measure(&case.stack, &case.stack.lab().site(REMOTE)?.socket, &case.data)
+            .await
+        {
+            Ok(Some([saved, loaded])) => {
+                case.print_row(&format!("{}: backup", tool.name()), saved, None);
+                case.print_row(&format!("{}: restore to one running server", tool.name()), loaded, None);
+                logical.push(loaded);
+            }
+            Ok(None) => {}
             // An installed tool may be too old for the server.
             Err(error) => println!("left out of the comparison: {error:#}"),
         }
@@ -93,20 +100,13 @@ impl Case {
                 &format!("[{BUFFER_POOL:?}]"),
             );
         (options.binary_dir, options.checkout) = (Some(workspace.programs()), Some(workspace.root().to_owned()));
-        (options.lab.on_disk, options.lab.single_nats) = (true, true);
-        options.lab.mysqld_config = [
-            BUFFER_POOL.trim_start_matches('-'),
-            "loose_innodb_redo_log_capacity=256M",
-        ]
-        .map(str::to_owned)
-        .into();
+        peers::size_for_data(&mut options.lab);
         let stack = Box::pin(Stack::provision(options)).await?;
-        let data = data::load(stack.lab(), megabytes).await.context("loading the data")?;
+        let mut data = Orders::new((0..TABLES).map(|_| u64::from(megabytes) * 1_000_000 / TABLES))?;
+        data.load(stack.lab()).await.context("loading the data")?;
         let (major, minor, patch) = stack.lab().mysql(HOME).await?.server_version();
         println!(
-            "MySQL {major}.{minor}.{patch} with {BUFFER_POOL}: {} tables of {} rows, in {} MB of files",
-            data::TABLES,
-            data.rows_per_table,
+            "MySQL {major}.{minor}.{patch} with {BUFFER_POOL}: {TABLES} tables in {} MB of files",
             data.bytes / 1_000_000
         );
         stack.start_components().await?;
@@ -118,26 +118,8 @@ impl Case {
     async fn measure_extract(&self) -> Result<Duration> {
         let (dir, mut command) = (self.stack.dir().join("extracted"), self.stack.backup_command()?);
         let started = Instant::now();
-        let child = command
-            .arg("extract")
-            .arg(&dir)
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        let (pid, mut peak) = (child.id(), None);
-        let mut exit = std::pin::pin!(child.wait_with_output());
-        let output = loop {
-            match tokio::time::timeout(SAMPLE_INTERVAL, &mut exit).await {
-                Ok(output) => break output?,
-                Err(_) => peak = peak.max(pid.and_then(peak_mebibytes)),
-            }
-        };
+        let (_, peak) = run_sampled(command.arg("extract").arg(&dir)).await?;
         let time = started.elapsed();
-        ensure!(
-            output.status.success(),
-            "extract failed: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
         let server = self.stack.start_plain_server(&dir, &[]).await?;
         self.data.check(server.connect().await?).await?;
         self.print_row("Bloodraven: restore to a verified directory", time, peak);
@@ -178,11 +160,4 @@ impl Case {
             time.as_secs_f64()
         );
     }
-}
-
-/// The largest resident set that a process has had.
-fn peak_mebibytes(pid: u32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    Some(line.split_whitespace().next()?.parse::<u64>().ok()?.div_ceil(1024))
 }

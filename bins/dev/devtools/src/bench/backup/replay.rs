@@ -9,9 +9,9 @@ use futures::future::try_join_all;
 use mysql_async::prelude::Queryable as _;
 use tokio::process::Command;
 
-use super::Case;
-use super::data::{SCHEMA, TABLES};
-use super::others::{TARGET_OPTIONS, time_client};
+use super::{Case, TABLES};
+use crate::bench::orders::SCHEMA;
+use crate::bench::peers::{TARGET_OPTIONS, time_client};
 use crate::bench::switchover::HOME;
 
 const TRANSACTIONS: u64 = 200_000;
@@ -68,7 +68,7 @@ impl Case {
 
     /// Returns the GTID set, once the replicas and the archive have it.
     async fn update_rows(&self) -> Result<String> {
-        let (lab, rows) = (self.stack.lab(), self.data.rows_per_table);
+        let (lab, rows) = (self.stack.lab(), self.data.rows.first().copied().unwrap_or(1));
         println!("committing {TRANSACTIONS} transactions for the replay");
         try_join_all((0..CLIENTS).map(async |client| {
             let mut root = lab.mysql(HOME).await?;

@@ -10,6 +10,7 @@
 mod group;
 mod objects;
 mod one_group;
+mod plugin;
 mod protocol;
 mod sidecars;
 mod statements;
@@ -50,6 +51,8 @@ const SETTLING_PERIOD: Duration = Duration::from_secs(15);
 struct Results {
     #[serde(skip_serializing_if = "Option::is_none")]
     one_group: Option<OneGroup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    plugin: Option<plugin::Times>,
     #[serde(flatten)]
     many_groups: Option<ManyGroups>,
 }
@@ -90,9 +93,12 @@ pub(crate) fn run(workspace: &Workspace, options: &Fleet) -> anyhow::Result<()> 
     let results = compare(workspace, &options.comparison, |release| {
         let one_group = includes(FleetPart::OneGroup).then(|| block_on(one_group::measure(release, period)));
         let one_group = one_group.transpose()?;
+        let plugin = includes(FleetPart::Plugin).then(|| block_on(plugin::measure(release, options.groups)));
+        let plugin = plugin.transpose()?;
         let many_groups = includes(FleetPart::ManyGroups).then(|| block_on(measure(release, options)));
         Ok(Results {
             one_group,
+            plugin,
             many_groups: many_groups.transpose()?,
         })
     })?;
@@ -120,21 +126,7 @@ async fn measure(release: &Release, options: &Fleet) -> anyhow::Result<ManyGroup
         anyhow::Ok(cost)
     };
 
-    eprintln!("creating {} groups", options.groups);
-    let namespace = &stack.key().namespace;
-    let groups = (0..options.groups).map(|number| Arc::new(SimulatedGroup::new(namespace, number)));
-    let groups: Vec<_> = groups.collect();
-    // Dropping the set stops the servers.
-    let mut servers = JoinSet::new();
-    let ca = sidecars::Ca::of(&stack)?;
-    for group in &groups {
-        protocol::spawn_servers(&mut servers, group).await?;
-        ca.spawn_sidecars(&mut servers, group).await?;
-    }
-    objects.create(&groups).await?;
-    servers.spawn(objects.clone().keep_renewing(groups.clone()));
-    let is_healthy = |group: &Group| is_followed(group, SITES[0]) && group.status.event_schedule.is_some();
-    wait_for_all(&objects, &groups, "are healthy", is_healthy).await?;
+    let (groups, _servers) = create_groups(&stack, &objects, options.groups).await?;
     let at_rest = measure_state("at rest").await?;
 
     let mut primaries_lost = lose_primaries(&stack, &objects, &groups).await?;
@@ -169,6 +161,29 @@ async fn measure(release: &Release, options: &Fleet) -> anyhow::Result<ManyGroup
     };
     stack.down().await?;
     Ok(results)
+}
+
+/// Returns healthy groups, and the tasks of their servers. Dropping those stops the servers.
+async fn create_groups(
+    stack: &Stack,
+    objects: &Objects,
+    count: u16,
+) -> anyhow::Result<(Vec<Arc<SimulatedGroup>>, JoinSet<()>)> {
+    eprintln!("creating {count} groups");
+    let namespace = &stack.key().namespace;
+    let groups = (0..count).map(|number| Arc::new(SimulatedGroup::new(namespace, number)));
+    let groups: Vec<_> = groups.collect();
+    let mut servers = JoinSet::new();
+    let ca = sidecars::Ca::of(stack)?;
+    for group in &groups {
+        protocol::spawn_servers(&mut servers, group).await?;
+        ca.spawn_sidecars(&mut servers, group).await?;
+    }
+    objects.create(&groups).await?;
+    servers.spawn(objects.clone().keep_renewing(groups.clone()));
+    let is_healthy = |group: &Group| is_followed(group, SITES[0]) && group.status.event_schedule.is_some();
+    wait_for_all(objects, &groups, "are healthy", is_healthy).await?;
+    Ok((groups, servers))
 }
 
 /// Partitions the primaries of half of the groups at the same instant, and waits for their failovers.

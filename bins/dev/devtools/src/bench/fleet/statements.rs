@@ -84,6 +84,11 @@ impl Session {
         Some(if begins("SELECT @@server_uuid") || begins("SELECT @@GLOBAL.gtid_") {
             state.commit();
             self.select_variables(statement, &state.server(self.site))
+        } else if begins("SELECT @@GLOBAL.server_uuid") {
+            row([
+                ("server_uuid", text(self.group.server_uuid(self.site))),
+                ("start_time", text("1")),
+            ])
         } else if begins("SHOW REPLICA STATUS") {
             self.replica_status(&server)
         } else if begins("SELECT CHANNEL_NAME") {
@@ -116,6 +121,8 @@ impl Session {
             row([("has_proxies", text("0"))])
         } else if statement.ends_with("AS has_tables") {
             row([("has_tables", text("1"))])
+        } else if begins("SELECT GREATEST(") {
+            row([("total", text("1"))])
         } else if begins("SELECT CONCAT(table_schema") {
             row([("name", text("mysql.user")), ("created", text(""))])
         } else if WITHOUT_ROWS.into_iter().any(begins) {

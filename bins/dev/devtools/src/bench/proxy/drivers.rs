@@ -256,7 +256,7 @@ fn sysbench(lab: &Lab, addresses: &[SocketAddr], options: &str) -> Vec<String> {
 }
 
 /// Runs sysbench to its end, and returns its output.
-pub(super) async fn run_sysbench(lab: &Lab, address: SocketAddr, options: &str) -> anyhow::Result<String> {
+pub(crate) async fn run_sysbench(lab: &Lab, address: SocketAddr, options: &str) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::from(line_buffered(&sysbench(lab, &[address], options)));
     let output = command.kill_on_drop(true).output().await.context("running sysbench")?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -267,6 +267,6 @@ pub(super) async fn run_sysbench(lab: &Lab, address: SocketAddr, options: &str) 
 }
 
 /// The number that follows the first occurrence of `label`.
-pub(super) fn number_after(text: &str, label: &str) -> Option<f64> {
+pub(crate) fn number_after(text: &str, label: &str) -> Option<f64> {
     text.split_once(label)?.1.split_whitespace().next()?.parse().ok()
 }

@@ -2,7 +2,7 @@
 //! and in a rolling restart of the proxies.
 //! `cargo xtask bench proxy` measures what the proxy costs them the rest of the time.
 
-mod drivers;
+pub(super) mod drivers;
 pub(crate) mod overhead;
 mod restarts;
 
@@ -22,8 +22,8 @@ use serde::Serialize;
 
 use self::drivers::{Application, DRIVERS, Pooling, run_sysbench};
 use super::block_on;
-use super::clients::{Probe, create_probe_table};
 use super::switchover::{HOME, REMOTE};
+use crate::applications::{Probe, create_probe_table};
 use crate::comparison::Release;
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(120);

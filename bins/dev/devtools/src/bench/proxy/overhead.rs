@@ -70,8 +70,10 @@ fn measure(release: &Release, options: &ProxyOverhead, counts: &[u32], key_pair:
     let mut setup = stack_options(release, 1)
         .with_setting(Component::Proxy, "proxy.max-connections", &limit.to_string())
         .with_setting(Component::Proxy, "proxy.cert-file", key_pair)
-        .with_setting(Component::Proxy, "proxy.key-file", key_pair)
-        .with_spec("plannedFailover", json!({ "fenceGrace": "20s" }));
+        .with_setting(Component::Proxy, "proxy.key-file", key_pair);
+    if release.is_baseline {
+        setup = setup.with_spec("plannedFailover", json!({ "fenceGrace": "20s" }));
+    }
     setup
         .lab
         .mysqld_config
@@ -241,7 +243,11 @@ async fn measure_latency(stack: &Stack, targets: &[Target], key_pair: &str) -> a
 
 async fn measure_load(stack: &Stack, target: &Target, connections: u32) -> anyhow::Result<Value> {
     let options = stack.lab().mysql_opts_at(target.address, MysqlAccount::App);
-    let logins = stream::iter(ACTIVE_CONNECTIONS..connections).map(|_| Conn::new(options.clone()));
+    let logins = stream::iter(ACTIVE_CONNECTIONS..connections).map(async |_| {
+        // Like a session of a pool, it has been used.
+        let mut session = Conn::new(options.clone()).await?;
+        session.query_drop("SELECT 1").await.map(|()| session)
+    });
     let mut idle: Vec<Conn> = logins.buffer_unordered(8).try_collect().await?;
     let rate = queries_per_second(stack, target, ACTIVE_CONNECTIONS, THROUGHPUT_SECONDS).await?;
     let status = target

@@ -121,7 +121,7 @@ fn proxy(name: &str, address: &str, minor: u32) -> String {
         "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n\
          clientConnection: {{kubeconfig: /etc/kubernetes/admin.conf}}\n\
          bindAddress: {address}\nhostnameOverride: {name}\nclusterCIDR: {PODS}\n\
-         {gates}mode: nftables\nnftables: {{minSyncPeriod: 100ms}}\n\
+         {gates}mode: nftables\n\
          conntrack: {{maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}}\n"
     )
 }

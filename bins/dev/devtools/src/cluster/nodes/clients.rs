@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bloodraven_lab::Wait;
-use bloodraven_stack::ledger_report::{self as ledger, Ledger, LedgerRun, Options, Report, Survivor};
+use bloodraven_stack::ledger_report::{self as ledger, Ledger, LedgerRun, MonotonicTime, Options, Report, Survivor};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use tokio::runtime::{Builder, Runtime};
@@ -49,10 +49,7 @@ impl<'a> Clients<'a> {
     /// Starts the applications on the control plane, with a new table.
     #[expect(clippy::disallowed_methods, reason = "this code never runs in the simulator")]
     pub(super) fn start(bed: &'a Testbed<'a>) -> anyhow::Result<Self> {
-        let template = r#"-o=go-template={{index .data "app-password" | base64decode}}"#;
-        let password = bed
-            .client
-            .kubectl(&["get", "secret", &format!("mysql-{GROUP}-accounts"), template])?;
+        let password = read_password(bed)?;
         let (primary, replicas) = (bed.service("primary")?, bed.service("replicas")?);
         let options = Options {
             table: format!("ledger_{}", jiff::Timestamp::now().as_millisecond()),
@@ -104,10 +101,7 @@ impl<'a> Clients<'a> {
 
     /// Runs statements through the proxy, without any timeout, until the session ends. Yields the time of that.
     pub(super) fn start_proxy_session(&self) -> anyhow::Result<std::sync::mpsc::Receiver<Instant>> {
-        let tls = SslOpts::default()
-            .with_danger_accept_invalid_certs(true)
-            .with_danger_skip_domain_validation(true);
-        let options = connection_options(&self.bed.service("proxy")?, &self.password)?.ssl_opts(tls);
+        let options = proxy_options(self.bed, &self.password)?;
         let mut session = self.runtime.block_on(self.runtime.spawn(Conn::new(options)))??;
         let (ended, end) = std::sync::mpsc::channel();
         self.runtime.spawn(async move {
@@ -115,6 +109,11 @@ impl<'a> Clients<'a> {
             ended.send(Instant::now())
         });
         Ok(end)
+    }
+
+    /// The time on the clock of the report.
+    pub(super) fn now(&self) -> MonotonicTime {
+        self.writers.now()
     }
 
     /// Waits for two seconds' worth of acknowledged writes.
@@ -148,6 +147,20 @@ impl<'a> Clients<'a> {
     }
 }
 
+/// The password of the application's account.
+pub(super) fn read_password(bed: &Testbed<'_>) -> anyhow::Result<String> {
+    let template = r#"-o=go-template={{index .data "app-password" | base64decode}}"#;
+    (bed.client).kubectl(&["get", "secret", &format!("mysql-{GROUP}-accounts"), template])
+}
+
+/// The options for a session through the proxy, which requires TLS.
+pub(super) fn proxy_options(bed: &Testbed<'_>, password: &str) -> anyhow::Result<OptsBuilder> {
+    let tls = SslOpts::default()
+        .with_danger_accept_invalid_certs(true)
+        .with_danger_skip_domain_validation(true);
+    Ok(connection_options(&bed.service("proxy")?, password)?.ssl_opts(tls))
+}
+
 /// Logs in through a Service. kube-proxy follows the group's status with a delay, for example after a pod got a new address.
 async fn connect_when_routed(service: &str, options: &Options) -> anyhow::Result<Conn> {
     let wait = Wait::new("a login through the primary's Service", ROUTING_TIMEOUT).every(CONNECT_TIMEOUT);
@@ -165,7 +178,7 @@ async fn connect_when_routed(service: &str, options: &Options) -> anyhow::Result
 }
 
 /// A runtime whose worker inherits the current thread's network.
-fn start_runtime() -> std::io::Result<Runtime> {
+pub(super) fn start_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(1).enable_all().build()
 }
 
@@ -179,7 +192,7 @@ fn wait_for_writes(writers: &LedgerRun) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn connection_options(address: &str, password: &str) -> anyhow::Result<OptsBuilder> {
+pub(super) fn connection_options(address: &str, password: &str) -> anyhow::Result<OptsBuilder> {
     let (host, port) = address.split_once(':').context("the Service has no address")?;
     let options = OptsBuilder::default()
         .ip_or_hostname(host)

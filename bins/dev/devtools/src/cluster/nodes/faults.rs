@@ -8,10 +8,11 @@ use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::Durability;
 use serde_json::json;
 
-use super::clients::Clients;
+use super::clients::{Clients, Experience};
 use super::testbed::{CONTROLLERS, Testbed};
 use crate::cluster::maintenance::{GROUP, pod};
 
+const MAX_COMMIT_WAIT_MS: f64 = 1000.0;
 const SCENARIOS: [NodeScenario; 7] = [
     NodeScenario::Shutdown,
     NodeScenario::PowerLoss,
@@ -142,20 +143,22 @@ fn lose_power_in_partition(bed: &Testbed<'_>) -> anyhow::Result<String> {
     ))
 }
 
-/// Freezes and starves each machine in turn, the primary's most often.
+/// Freezes and starves each machine in turn, the primary's most often. Only a fault of that one may delay a commit for long.
 fn disturb(bed: &Testbed<'_>, period: Duration) -> anyhow::Result<String> {
     let (before, clients, started) = (bed.group.field(RUNS)?, Clients::start(bed)?, Instant::now());
     let (_, primary) = bed.primary()?;
     let machines = bed.cluster.nodes.iter().chain([&bed.cluster.control_plane, primary]);
-    let mut count = 0;
+    let (mut count, mut elsewhere) = (0, Vec::new());
     for machine in machines.cycle().take_while(|_| started.elapsed() < period) {
         count += 1;
+        let began = clients.now();
         if count % 3 == 0 {
             machine.starve_for(STARVED_CPU, STARVATION_TIME)?;
         } else {
             machine.freeze_for(FREEZE_TIME)?;
         }
         clients.wait_for_writes()?;
+        elsewhere.extend((machine.name() != primary.name()).then(|| (count, machine.name(), began, clients.now())));
         ensure!(
             bed.group.field(RUNS)? == before,
             "fault {count}, on {}, started a failover: {}",
@@ -163,7 +166,19 @@ fn disturb(bed: &Testbed<'_>, period: Duration) -> anyhow::Result<String> {
             bed.group.field("{.status.emergency}")?
         );
     }
-    Ok(format!("{count} faults and no failover; {}", check_lossless(clients)?))
+    let (run, mut longest) = (clients.finish()?, 0.0_f64);
+    for (number, machine, from, to) in elsewhere {
+        let wait = run.writes.outage_between(from, to).map_or(0.0, |outage| outage.ms);
+        ensure!(
+            wait <= MAX_COMMIT_WAIT_MS,
+            "fault {number}, on {machine}, delayed the commits for {wait:.0} ms"
+        );
+        longest = longest.max(wait);
+    }
+    Ok(format!(
+        "{count} faults and no failover; those of other machines than the primary's delayed commits for up to {longest:.0} ms; {}",
+        describe_lossless(&run)?
+    ))
 }
 
 /// The run without the write lease shows that the experiment can detect a split brain.
@@ -268,7 +283,10 @@ fn grow(bed: &Testbed<'_>) -> anyhow::Result<String> {
 }
 
 fn check_lossless(clients: Clients<'_>) -> anyhow::Result<String> {
-    let run = clients.finish()?;
+    describe_lossless(&clients.finish()?)
+}
+
+fn describe_lossless(run: &Experience) -> anyhow::Result<String> {
     ensure!(run.writes.is_clean(), "{}", run.writes);
     Ok(format!(
         "all {} acknowledged writes are present; no writes for {:.0} ms, no reads for {} ms",

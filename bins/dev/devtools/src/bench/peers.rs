@@ -6,16 +6,16 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use bloodraven_lab::Account;
+use bloodraven_lab::{Account, LabOptions};
 use bloodraven_server_binaries::{ExtractedTree, Part, mysql_template};
 use bloodraven_stack::{PlainServer, Stack};
 use mysql_async::prelude::Queryable as _;
 use tokio::process::Command;
 
-use super::data::SCHEMA;
-use super::{BUFFER_POOL, Case};
-use crate::bench::switchover::REMOTE;
+use super::orders::{Orders, SCHEMA};
 
+/// The same for the sites, the scratch server and the targets of the logical restores.
+pub(super) const BUFFER_POOL: &str = "--innodb-buffer-pool-size=512M";
 /// The usual settings for a bulk load. The server also has no binary log.
 pub(super) const TARGET_OPTIONS: [&str; 5] = [
     BUFFER_POOL,
@@ -32,7 +32,7 @@ pub(super) enum LogicalTool {
 }
 
 impl LogicalTool {
-    const fn name(self) -> &'static str {
+    pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Mysqldump => "mysqldump",
             Self::Mydumper => "mydumper",
@@ -70,6 +70,8 @@ impl LogicalTool {
                 save.args(common).args(["--database", SCHEMA, "--outputdir"]).arg(dump);
                 // It would mistake the replication threads for long queries.
                 save.arg("--long-query-guard=1000000");
+                // Without chunks, a large table would use only one thread.
+                save.arg("--rows=500000");
                 load.args(common).arg("--directory").arg(dump);
                 Ok(Some([save, load]))
             }
@@ -77,44 +79,58 @@ impl LogicalTool {
     }
 }
 
-impl Case {
-    pub(super) async fn measure_clone(&self) -> Result<()> {
-        let (lab, dir) = (self.stack.lab(), self.stack.dir().join("clone"));
-        let (donor, Account { user, password }) = (lab.site(REMOTE)?, &lab.credentials().replication);
-        let server = start_empty_server(&self.stack, &dir).await?;
-        let mut root = server.connect().await?;
-        root.query_drop(format!("SET GLOBAL clone_valid_donor_list = '{}'", donor.address()))
-            .await?;
-        let started = Instant::now();
-        root.query_drop(format!(
-            "CLONE INSTANCE FROM '{user}'@'{}':{} IDENTIFIED BY '{password}' DATA DIRECTORY = '{}/copy'",
-            donor.host,
-            donor.port,
-            dir.display()
-        ))
-        .await?;
-        self.print_row("bare clone", started.elapsed(), None);
-        drop(server);
-        Ok(std::fs::remove_dir_all(dir)?)
-    }
+/// Puts the servers on a disk, with the buffer pool of the peers and the redo log that the chart would give it.
+pub(super) fn size_for_data(lab: &mut LabOptions) {
+    (lab.on_disk, lab.single_nats) = (true, true);
+    let settings = [
+        BUFFER_POOL.trim_start_matches('-'),
+        "loose_innodb_redo_log_capacity=512M",
+        // MySQL's defaults, which the lab lowers.
+        "innodb_log_buffer_size=64M",
+        "table_open_cache=4000",
+        "table_definition_cache=2000",
+    ];
+    lab.mysqld_config.extend(settings.map(str::to_owned));
+}
 
-    /// Returns the time of the restore, unless the tool is missing.
-    pub(super) async fn measure_logical(&self, tool: LogicalTool) -> Result<Option<Duration>> {
-        let (name, dir) = (tool.name(), self.stack.dir().join(tool.name()));
+/// The time of a clone of a site into a directory.
+pub(super) async fn measure_clone(stack: &Stack, donor: &str) -> Result<Duration> {
+    let (lab, dir) = (stack.lab(), stack.dir().join("clone"));
+    let (donor, Account { user, password }) = (lab.site(donor)?, &lab.credentials().replication);
+    let server = start_empty_server(stack, &dir).await?;
+    let mut root = server.connect().await?;
+    root.query_drop(format!("SET GLOBAL clone_valid_donor_list = '{}'", donor.address()))
+        .await?;
+    let started = Instant::now();
+    root.query_drop(format!(
+        "CLONE INSTANCE FROM '{user}'@'{}':{} IDENTIFIED BY '{password}' DATA DIRECTORY = '{}/copy'",
+        donor.host,
+        donor.port,
+        dir.display()
+    ))
+    .await?;
+    let time = started.elapsed();
+    drop(server);
+    std::fs::remove_dir_all(dir)?;
+    Ok(time)
+}
+
+impl LogicalTool {
+    /// The times of a dump of the server at `socket`, and of its load into a running server. `None` if the tool is missing.
+    pub(super) async fn measure(self, stack: &Stack, socket: &Path, orders: &Orders) -> Result<Option<[Duration; 2]>> {
+        let (name, dir) = (self.name(), stack.dir().join(self.name()));
         std::fs::create_dir_all(&dir)?;
-        let Some([save, load]) = tool.commands(&dir.join("dump")).await? else {
-            println!("{name}: skipped, because it is not installed");
+        let Some([save, load]) = self.commands(&dir.join("dump")).await? else {
+            eprintln!("{name}: skipped, because it is not installed");
             return Ok(None);
         };
-        let time = time_client(save, &self.stack.lab().site(REMOTE)?.socket).await?;
-        self.print_row(&format!("{name}: backup"), time, None);
-        let server = start_empty_server(&self.stack, &dir).await?;
-        let time = time_client(load, &server.socket).await?;
-        self.data.check(server.connect().await?).await.context(name)?;
-        self.print_row(&format!("{name}: restore to one running server"), time, None);
+        let saved = time_client(save, socket).await?;
+        let server = start_empty_server(stack, &dir).await?;
+        let loaded = time_client(load, &server.socket).await?;
+        orders.check(server.connect().await?).await.context(name)?;
         drop(server);
         std::fs::remove_dir_all(dir)?;
-        Ok(Some(time))
+        Ok(Some([saved, loaded]))
     }
 }
 

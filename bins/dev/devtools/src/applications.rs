@@ -7,8 +7,8 @@ use anyhow::Context;
 use bloodraven_lab::{AfterRejection, Lab, MysqlAccount, Wait, Writer, WriterOptions};
 use bloodraven_stack::ledger_report::Options;
 use futures::{StreamExt, TryStreamExt};
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Opts};
 
 /// A probe's pause after an acknowledged write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
@@ -21,24 +21,32 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The rate that one writer of the load is expected to reach.
 const INSERTS_PER_WRITER: u32 = 250;
 const CONCURRENT_LOGINS: usize = 8;
+pub(crate) const CREATE_PROBE_TABLE: &str =
+    "CREATE TABLE IF NOT EXISTS app.probe (id BIGINT AUTO_INCREMENT PRIMARY KEY)";
 
 /// An application that inserts rows as fast as the intervals allow, and records when each is acknowledged.
-pub(super) struct Probe {
+pub(crate) struct Probe {
     writers: Vec<Writer>,
 }
 
 impl Probe {
     /// Keeps a connection to each address, and returns when writes are steady. The probe's table must exist.
-    pub(super) async fn start(lab: &Lab, addresses: &[SocketAddr]) -> anyhow::Result<Self> {
+    pub(crate) async fn start(lab: &Lab, addresses: &[SocketAddr]) -> anyhow::Result<Self> {
+        let servers = addresses
+            .iter()
+            .map(|address| lab.mysql_opts_at(*address, MysqlAccount::App));
         let options = WriterOptions {
             interval: WRITE_INTERVAL,
             retry_interval: RETRY_INTERVAL,
             after_rejection: AfterRejection::Continue,
         };
-        let writers = addresses.iter().map(|address| {
-            let server = lab.mysql_opts_at(*address, MysqlAccount::App);
-            Writer::start(server, options, |_| "INSERT INTO app.probe VALUES ()".to_owned())
-        });
+        Self::start_on(servers.collect(), options).await
+    }
+
+    /// The same for any servers, at any pace.
+    pub(crate) async fn start_on(servers: Vec<Opts>, options: WriterOptions) -> anyhow::Result<Self> {
+        let insert = |_| "INSERT INTO app.probe VALUES ()".to_owned();
+        let writers = servers.into_iter().map(|server| Writer::start(server, options, insert));
         let probe = Self {
             writers: writers.collect(),
         };
@@ -46,8 +54,14 @@ impl Probe {
         Ok(probe)
     }
 
+    /// Waits until the last of the servers accepts writes.
+    pub(crate) async fn wait_for_last_server(&self) -> anyhow::Result<()> {
+        let last = self.writers.last().context("the probe has no server")?;
+        Ok(last.wait_for_writes(1, WRITE_TIMEOUT).await?)
+    }
+
     /// Waits until writes are steady again, and returns the longest gap between two of them since `start`.
-    pub(super) async fn longest_gap_since(self, start: Instant) -> anyhow::Result<Duration> {
+    pub(crate) async fn longest_gap_since(self, start: Instant) -> anyhow::Result<Duration> {
         self.wait_for_steady_writes().await?;
         let mut times = Vec::new();
         for writer in &self.writers {
@@ -76,13 +90,12 @@ fn longest_gap(times: &[Instant], start: Instant) -> Option<Duration> {
 }
 
 /// Creates the probes' table on the primary.
-pub(super) async fn create_probe_table(lab: &Lab, primary: &str) -> anyhow::Result<()> {
-    let create = "CREATE TABLE app.probe (id BIGINT AUTO_INCREMENT PRIMARY KEY)";
-    Ok(lab.mysql(primary).await?.query_drop(create).await?)
+pub(crate) async fn create_probe_table(lab: &Lab, primary: &str) -> anyhow::Result<()> {
+    Ok(lab.mysql(primary).await?.query_drop(CREATE_PROBE_TABLE).await?)
 }
 
 /// Opens sessions that do nothing, like the spare connections of a pool.
-pub(super) async fn open_idle_sessions(lab: &Lab, site: &str, count: u32) -> anyhow::Result<Vec<Conn>> {
+pub(crate) async fn open_idle_sessions(lab: &Lab, site: &str, count: u32) -> anyhow::Result<Vec<Conn>> {
     let options = lab.mysql_opts(site, MysqlAccount::App)?;
     let logins = futures::stream::iter(0..count).map(|_| Conn::new(options.clone()));
     let sessions = logins.buffer_unordered(CONCURRENT_LOGINS).try_collect().await;
@@ -90,7 +103,7 @@ pub(super) async fn open_idle_sessions(lab: &Lab, site: &str, count: u32) -> any
 }
 
 /// The ledger's options for a load of `inserts_per_s` on whichever address accepts writes.
-pub(super) fn load_options(lab: &Lab, addresses: &[SocketAddr], inserts_per_s: u32) -> Options {
+pub(crate) fn load_options(lab: &Lab, addresses: &[SocketAddr], inserts_per_s: u32) -> Options {
     let account = lab.mysql_account(MysqlAccount::App);
     let endpoints = addresses.iter().map(ToString::to_string).collect();
     let writers = inserts_per_s.div_ceil(INSERTS_PER_WRITER).max(4);
