@@ -83,9 +83,10 @@ pub(super) async fn measure(release: &Release, groups: u16) -> Result<Times> {
         .and(stack.request_failover_by_api(HOME).await)?;
     stack.wait_for_end(&request, TIMEOUT).await?;
     let alone = time_all(&stack).await?;
-    let _servers = create_groups(&stack, &Objects::connect(&stack).await?, groups).await?;
+    let servers = create_groups(&stack, &Objects::connect(&stack).await?, groups).await?;
     tokio::time::sleep(SETTLING_PERIOD).await;
     let among_groups = time_all(&stack).await?;
+    drop(servers);
     stack.down().await?;
     Ok(Times {
         groups,
