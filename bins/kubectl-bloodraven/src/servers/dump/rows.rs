@@ -59,7 +59,7 @@ struct Load<'a> {
     checksum: OnceLock<Checksum>,
 }
 
-/// A claim on a table's completion. Whoever gives up the last one hands the table to the finishers.
+/// A reference to a table that has unwritten rows. Releasing the last reference queues the table for its indexes and checksum.
 type Pending<'a> = Arc<&'a Load<'a>>;
 
 struct Transaction<'a> {

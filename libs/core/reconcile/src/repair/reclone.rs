@@ -113,7 +113,7 @@ pub fn deadline(group: &Group, reclone: &Reclone) -> Timestamp {
         .after(group.spec.clone_timeout.get().max(needed.unwrap_or_default()))
 }
 
-/// The record with a running clone's progress, if that has reached another percent.
+/// The record with a running clone's progress, or `None` if it is unchanged.
 ///
 /// Only an attempt that gets further than all earlier ones postpones the [`deadline`], so attempts that keep failing end.
 pub fn with_progress(reclone: &Reclone, completion: Completion, now: Timestamp) -> Option<Reclone> {
@@ -126,14 +126,7 @@ pub fn with_progress(reclone: &Reclone, completion: Completion, now: Timestamp) 
     if completion.percent() > recorded.percent() {
         (next.copied_bytes, next.progress_time) = (Some(completion.done), Some(now.whole_seconds()));
     }
-    // The time left changes all the time, which is not worth a write.
-    let action = format!("cloning from site \"{donor}\": ");
-    if !reclone
-        .message
-        .starts_with(&format!("{action}{}%", completion.percent()))
-    {
-        next.message = action + &completion.describe_bytes();
-    }
+    next.message = format!("cloning from site \"{donor}\": {}", completion.describe_bytes());
     (next != *reclone).then_some(next)
 }
 

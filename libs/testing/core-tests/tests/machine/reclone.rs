@@ -212,7 +212,7 @@ fn a_site_without_data_is_not_a_candidate() {
     assert!(detail.contains("being recloned"), "{detail}");
 }
 
-/// A clone that advances may take longer than `cloneTimeout`, but not one that stands still or repeats a failed attempt's work.
+/// `cloneTimeout` restarts when a clone copies another percent, but not when it stalls or when a retry copies the same data again.
 #[test]
 fn only_new_progress_postpones_the_deadline() {
     let group = group_with_reclone(ReclonePhase::Cloning);
@@ -221,7 +221,8 @@ fn only_new_progress_postpones_the_deadline() {
     for (seconds, mebibytes, is_written, end) in [
         (3000, 100, true, 6600),
         (6000, 200, true, 9600),
-        (7000, 201, false, 9600),
+        (6000, 200, false, 9600),
+        (7000, 201, true, 9600),
         (8000, 150, true, 9600),
         (9000, 250, true, 12_600),
     ] {
