@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use bloodraven_lab::{FaultNetwork, Lab, LabOptions, LinkFault, LinkRule};
 use bloodraven_stack::Stack;
 use bloodraven_tasks::Workspace;
@@ -12,13 +12,13 @@ use mysql_async::prelude::Queryable as _;
 use serde::Serialize;
 
 use super::block_on;
+use super::catch_up::wait_for_replicas;
 use super::proxy::drivers::{number_after, run_sysbench};
 use super::switchover::HOME;
 use crate::comparison::{Release, compare};
 
 const WORKLOAD: &str = "--tables=4 --table-size=25000 oltp_write_only";
 const CLIENTS: u32 = 16;
-const CATCH_UP_SECONDS: u32 = 600;
 const WARM_UP_SECONDS: u32 = 2;
 
 #[derive(Serialize)]
@@ -125,19 +125,4 @@ async fn measure<T>(
         cases.push(case);
     }
     Ok(cases)
-}
-
-/// A backlog would take CPU from the next case.
-async fn wait_for_replicas(lab: &Lab) -> Result<()> {
-    let executed: Option<String> = lab
-        .mysql(HOME)
-        .await?
-        .query_first("SELECT @@GLOBAL.gtid_executed")
-        .await?;
-    for node in lab.sites() {
-        let mut root = lab.mysql(&node.site).await?;
-        let wait = root.exec_first("SELECT WAIT_FOR_EXECUTED_GTID_SET(?, ?)", (&executed, CATCH_UP_SECONDS));
-        ensure!(wait.await? == Some(0), "{} did not catch up", node.site);
-    }
-    Ok(())
 }

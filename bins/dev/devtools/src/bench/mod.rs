@@ -5,6 +5,7 @@
 //! ```
 
 pub(crate) mod backup;
+mod catch_up;
 mod chart;
 pub(crate) mod data;
 pub(crate) mod durability;

@@ -10,6 +10,7 @@ use mysql_async::prelude::Queryable as _;
 use tokio::process::Command;
 
 use super::{Case, TABLES};
+use crate::bench::catch_up::wait_for_replicas;
 use crate::bench::orders::SCHEMA;
 use crate::bench::peers::{TARGET_OPTIONS, time_client};
 use crate::bench::switchover::HOME;
@@ -82,20 +83,8 @@ impl Case {
             anyhow::Ok(())
         }))
         .await?;
-        let executed: Option<String> = lab
-            .mysql(HOME)
-            .await?
-            .query_first("SELECT @@GLOBAL.gtid_executed")
-            .await?;
-        for node in lab.sites() {
-            let late: Option<bool> = lab
-                .mysql(&node.site)
-                .await?
-                .exec_first("SELECT WAIT_FOR_EXECUTED_GTID_SET(?, 1800)", (&executed,))
-                .await?;
-            ensure!(late == Some(false), "{} has not caught up", node.site);
-        }
+        let executed = wait_for_replicas(lab).await?;
         self.stack.wait_until_archived().await?;
-        executed.context("the primary has no GTID set")
+        Ok(executed)
     }
 }
