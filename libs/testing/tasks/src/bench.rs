@@ -157,9 +157,9 @@ pub struct Switchover {
     /// Only on loopback and without a cache. MySQL 8.4 and later need Percona's fork.
     #[arg(long, value_name = "PATH")]
     pub orchestrator: Option<PathBuf>,
-    /// Write the results to this file.
-    #[arg(long, value_name = "FILE")]
-    pub json: Option<PathBuf>,
+    /// The baseline and the output.
+    #[command(flatten)]
+    pub comparison: Comparison,
     /// Write a chart to this file.
     #[arg(long, value_name = "FILE")]
     pub svg: Option<PathBuf>,

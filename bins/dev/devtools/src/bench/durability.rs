@@ -51,11 +51,7 @@ async fn measure_group(release: &Release, options: &Durability, name: &'static s
     let mut setup = release.stack_options("bench").with_network();
     setup.lab.on_disk = true;
     let stack = Box::pin(Stack::up(if name == "Async" { setup.with_async() } else { setup })).await?;
-    // The first site is the primary, also where the default does not wait for a replica.
-    stack.active_site().await?;
-    if !release.is_baseline {
-        stack.wait_until_settled().await?;
-    }
+    stack.wait_until_settled().await?;
     let network = stack.network()?;
     let cases = measure(stack.lab(), options, name, |round_trip| {
         network.spread_sites(HOME, round_trip)

@@ -94,7 +94,7 @@ async fn crash(stack: &Stack, bytes: u64) -> Result<Duration> {
     lab.kill(&ProcessName::mysql(&primary)).await?;
     stack.wait_for_emergency(before, TIMEOUT).await?;
     let outage = probe.longest_gap_since(start).await?;
-    eprintln!("with a log of {} MiB: {outage:.0?}", bytes >> 20);
+    eprintln!("with a log of {} MiB: {} ms", bytes >> 20, outage.as_millis());
     stack.start_server(&primary).await?;
     Ok(outage)
 }

@@ -21,35 +21,34 @@ pub(crate) mod rejoin;
 mod results;
 mod switchover;
 
-use std::path::Path;
-
 use anyhow::{Context, ensure};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::{BenchCache, Switchover};
 use bloodraven_tasks::heartbeat::Heartbeat;
 
 use self::results::{Results, Setup};
+use crate::comparison::compare;
 use crate::demo::interruption;
 
 /// Measures every case and prints the results. Fails if a write was lost or two sites accepted writes at once.
 pub(crate) fn run(workspace: &Workspace, options: &Switchover) -> anyhow::Result<()> {
     let setups = list_setups(options);
     ensure!(!setups.is_empty(), "a cache is only measured with --rtt 0");
-    let mut results = Results::default();
-    for setup in setups {
-        let _heartbeat = Heartbeat::begin("measuring failovers");
-        eprintln!("measuring {setup}");
-        let cases = block_on(switchover::measure(workspace, setup, options));
-        results
-            .cases
-            .extend(cases.with_context(|| format!("measuring {setup}"))?);
-    }
+    let results = compare(workspace, &options.comparison, |release| {
+        let mut results = Results::default();
+        for &setup in &setups {
+            let _heartbeat = Heartbeat::begin("measuring failovers");
+            eprintln!("measuring {setup}");
+            let cases = block_on(switchover::measure(release, setup, options));
+            results
+                .cases
+                .extend(cases.with_context(|| format!("measuring {setup}"))?);
+        }
+        Ok(results)
+    })?;
     println!("{results}");
-    if let Some(path) = &options.json {
-        write(path, &(serde_json::to_string_pretty(&results)? + "\n"))?;
-    }
     if let Some(path) = &options.svg {
-        write(path, &chart::draw(&results))?;
+        std::fs::write(path, chart::draw(&results)).with_context(|| format!("writing {}", path.display()))?;
     }
     ensure!(
         results.is_safe(),
@@ -88,8 +87,4 @@ fn list_setups(options: &Switchover) -> Vec<Setup> {
         }
     }
     setups
-}
-
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
 }

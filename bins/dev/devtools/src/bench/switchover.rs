@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::{Stack, StackOptions, Timeline};
-use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::Switchover;
 use bloodraven_types::Phase;
 use serde_json::json;
@@ -15,6 +14,7 @@ use super::floor::Floor;
 use super::orchestrator::Orchestrator;
 use super::results::{Case, Controllers, Sample, Setup};
 use crate::applications::{self, Probe};
+use crate::comparison::Release;
 
 /// The site of the controllers, and the first primary.
 pub(super) const HOME: &str = "iad";
@@ -26,7 +26,7 @@ const SPARE_CONNECTIONS: u32 = 300;
 
 /// Returns one case on loopback. Otherwise returns two, because the controllers are at the source in one direction and
 /// at the target in the other.
-pub(super) async fn measure(workspace: &Workspace, setup: Setup, options: &Switchover) -> anyhow::Result<Vec<Case>> {
+pub(super) async fn measure(release: &Release, setup: Setup, options: &Switchover) -> anyhow::Result<Vec<Case>> {
     let runs = options.runs;
     let config = vec![format!("max_connections={}", setup.sessions + SPARE_CONNECTIONS)];
     let floor = Floor::start(setup, config.clone()).await?;
@@ -38,7 +38,7 @@ pub(super) async fn measure(workspace: &Workspace, setup: Setup, options: &Switc
         Some(binary) => Some(Box::pin(Orchestrator::start(binary, setup, config.clone())).await?),
         None => None,
     };
-    let stack = Box::pin(Stack::up(stack_options(workspace, setup, config))).await?;
+    let stack = Box::pin(Stack::up(stack_options(release, setup, config))).await?;
     let network = stack.network().ok();
     let _distance = network.map(|network| network.spread_sites(HOME, setup.round_trip()));
     applications::create_probe_table(stack.lab(), HOME).await?;
@@ -66,18 +66,20 @@ pub(super) async fn measure(workspace: &Workspace, setup: Setup, options: &Switc
         .collect())
 }
 
-fn stack_options(workspace: &Workspace, setup: Setup, mysqld_config: Vec<String>) -> StackOptions {
+fn stack_options(release: &Release, setup: Setup, mysqld_config: Vec<String>) -> StackOptions {
     let mut options = StackOptions {
-        binary_dir: Some(workspace.programs()),
-        checkout: Some(workspace.root().to_owned()),
         network: setup.rtt_ms > 0,
-        ..StackOptions::for_tool("bench").with_manual_rejoin()
+        ..release.stack_options("bench").with_manual_rejoin()
     };
     options.lab.mysqld_config = mysqld_config;
     if setup.cache {
         options = options.with_cache(CacheImplementation::Valkey, json!({ "onSyncTimeout": "Fail" }));
     }
-    if setup.semi_sync { options } else { options.with_async() }
+    if setup.semi_sync {
+        options.with_semi_sync()
+    } else {
+        options.with_async()
+    }
 }
 
 /// Runs one planned failover under load. The load stops afterwards, so that it does not slow the floor down.

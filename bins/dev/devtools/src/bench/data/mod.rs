@@ -111,12 +111,7 @@ fn stack_options(release: &Release, sites: usize) -> StackOptions {
     let mut options = release.stack_options("bench");
     options.lab.sites.truncate(sites);
     peers::size_for_data(&mut options.lab);
-    // Release 0.4.0 has another default.
-    if sites > 1 && release.is_baseline {
-        options.with_async()
-    } else {
-        options
-    }
+    options
 }
 
 /// Runs a verb as an administrator, and returns its time and its peak memory.
