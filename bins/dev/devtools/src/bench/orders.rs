@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 pub(super) const SCHEMA: &str = "shop";
 /// The space that a row takes with its index entries.
-const ROW_BYTES: u64 = 450;
+const ROW_BYTES: u64 = 530;
 const ROWS_PER_INSERT: u64 = 1_000;
 const COLUMNS: &str = "id BIGINT PRIMARY KEY, customer INT NOT NULL, reference CHAR(24) NOT NULL, \
     status ENUM('new', 'paid', 'shipped', 'returned') NOT NULL, total DECIMAL(10, 2) NOT NULL, created DATETIME NOT NULL, \

@@ -20,7 +20,7 @@ use crate::comparison::{Release, compare};
 
 const MEGABYTES_PER_TABLE: u64 = 10;
 /// Nine of ten tables have this size. InnoDB gives a slightly larger one a file of 9 MB, which is mostly empty.
-const SMALL_TABLE_BYTES: u64 = 450_000;
+const SMALL_TABLE_BYTES: u64 = 530_000;
 /// Only a hang takes this long.
 const TIMEOUT: Duration = Duration::from_hours(12);
 
