@@ -78,5 +78,5 @@ pub use inserts::{Insert, Inserts, SELECT_DEFAULTS, select_json};
 pub use local::{Activity, BinaryLogs, LocalOptions, LocalServer, PurgeBlocker, PurgeSuspect, VolumeSpace};
 pub use options::{ClientTls, MysqlOptions, ReplicationTls};
 pub use pinning::{Pin, PinError};
-pub use session::MysqlSession;
+pub use session::{MysqlSession, dictionary_scan_timeout};
 pub use version::unsupported_reason;

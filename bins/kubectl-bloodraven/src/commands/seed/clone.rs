@@ -16,7 +16,7 @@ use super::{POLL_INTERVAL, Seeding, Site};
 use crate::output::progress::{print_progress, report_during};
 use crate::servers::source::Source;
 
-/// How long the head may take to restart after a clone.
+/// How long the head may take to restart after the last progress of its clone, which continues if its connection is lost.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(1800);
 /// `ER_RESTART_SERVER_FAILED`: the clone is complete, and the server leaves its restart to Kubernetes.
 const RESTART_FAILED: u16 = 3707;
@@ -86,7 +86,7 @@ impl Seeding<'_> {
             Ok(_) | Err(_) => drop(head),
         }
         print_progress(self.start, &format!("waiting for \"{}\" to restart", self.head.name));
-        let end = Instant::now() + RESTART_TIMEOUT;
+        let (mut end, mut copied) = (Instant::now() + RESTART_TIMEOUT, 0);
         let state = format!(
             "SELECT IS_USED_LOCK('bloodraven.clone') IS NULL AND NOT @@GLOBAL.offline_mode AS is_over, GTID_SUBSET('{GIVEN_UP}:1', @@GLOBAL.gtid_executed) AS is_empty, (SELECT MAX(state) FROM performance_schema.clone_status) AS state"
         );
@@ -116,8 +116,16 @@ impl Seeding<'_> {
                     return Err(error
                         .context("the head now has the source's accounts, and this administrator is not among them"));
                 }
-                Ok(_) | Err(_) => ensure!(Instant::now() < end, "the head has not restarted after its clone"),
+                Ok((_, mut site)) => {
+                    if let Ok(completion) = query::clone_progress(&mut site.session).await
+                        && std::mem::replace(&mut copied, completion.done) != completion.done
+                    {
+                        end = Instant::now() + RESTART_TIMEOUT;
+                    }
+                }
+                Err(_) => {}
             }
+            ensure!(Instant::now() < end, "the head has not restarted after its clone");
         }
     }
 }

@@ -5,9 +5,10 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bloodraven_mysql::dictionary_scan_timeout;
 use bloodraven_types::sql::{quoted, system_schemas};
 
-use super::session::{Session, text};
+use super::session::{Session, first, text};
 
 /// In how many comparisons in a row an object must differ in the same way. DDL has no snapshots, so an object that is created
 /// and dropped in a loop can look unchanged on the primary.
@@ -102,6 +103,11 @@ pub(super) async fn list_schemas(session: &mut Session) -> anyhow::Result<BTreeS
 
 /// A digest of each object's definition. This opens no table.
 pub(super) async fn read_objects(session: &mut Session, schema: &str) -> anyhow::Result<BTreeMap<Object, String>> {
+    let count = format!(
+        "SELECT COUNT(*) AS total FROM information_schema.tables WHERE table_schema = {}",
+        quoted(schema)
+    );
+    let limit = dictionary_scan_timeout(first(&session.query(&count).await?, "total").parse()?);
     let queries = SOURCES.map(|(kind, view, schema_column, name, definition)| {
         // The server derives the types of a view's columns, and versions do so differently.
         let only_tables = if view == "columns" {
@@ -113,13 +119,14 @@ pub(super) async fn read_objects(session: &mut Session, schema: &str) -> anyhow:
             String::new()
         };
         format!(
-            "SELECT {kind} AS kind, {name} AS name, SUM(CRC32(CRC32(CONCAT_WS(BINARY ',', {definition})))) AS digest \
+            "SELECT /*+ MAX_EXECUTION_TIME({}) */ {kind} AS kind, {name} AS name, SUM(CRC32(CRC32(CONCAT_WS(BINARY ',', {definition})))) AS digest \
              FROM information_schema.{view} WHERE {schema_column} = {} {only_tables} GROUP BY 1, 2",
+            limit.as_millis(),
             quoted(schema)
         )
     });
     let mut objects: BTreeMap<Object, String> = BTreeMap::new();
-    for row in session.query(&queries.join("; ")).await? {
+    for row in session.query_within(&queries.join("; "), limit).await? {
         let object = Object {
             schema: schema.to_owned(),
             name: text(&row, "name").to_owned(),

@@ -13,7 +13,7 @@ use super::session::{QUERY_TIMEOUT, Session, first, text};
 /// The other engines keep no rows across a restart, or none of their own. Opening a MEMORY table on a replica can also log an
 /// errant transaction.
 const STORING_ENGINES: [&str; 4] = ["InnoDB", "MyISAM", "ARCHIVE", "CSV"];
-/// The time limit for a table without a key, which one query reads.
+/// The time limit for a table without a key, which one query reads. Each MiB of the table adds a second.
 const WHOLE_TABLE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 pub(super) struct TablePlan {
@@ -24,6 +24,8 @@ pub(super) struct TablePlan {
     source: String,
     key: Vec<KeyColumn>,
     row_hash: String,
+    /// The size of a table without a key.
+    mebibytes: u64,
 }
 
 #[derive(PartialEq, Eq)]
@@ -81,17 +83,25 @@ impl TablePlan {
             // In a snapshot, a secondary index with frequent updates can take minutes for a few rows.
             None => (format!("{name} USE INDEX ()"), Vec::new()),
         };
+        let stores_rows = STORING_ENGINES.contains(&first(&engine, "engine"));
+        let mut mebibytes = 0;
+        if stores_rows && key.is_empty() {
+            let size = format!("SELECT data_length >> 20 AS size FROM information_schema.tables {filter}");
+            // The size of a table that was just dropped is unknown.
+            mebibytes = first(&primary.query(&size).await?, "size").parse().unwrap_or_default();
+        }
         let hashed = Vec::from_iter(
             columns
                 .iter()
                 .map(|row| Column::new(text(row, "column_name"), text(row, "data_type"))),
         );
-        Ok(STORING_ENGINES.contains(&first(&engine, "engine")).then(|| Self {
+        Ok(stores_rows.then(|| Self {
             name,
             has_snapshots: first(&engine, "engine") == "InnoDB",
             source,
             key,
             row_hash: row_hash(&hashed),
+            mebibytes,
         }))
     }
 
@@ -102,7 +112,7 @@ impl TablePlan {
 
     pub(super) const fn time_limit(&self) -> Duration {
         if self.key.is_empty() {
-            WHOLE_TABLE_TIMEOUT
+            WHOLE_TABLE_TIMEOUT.saturating_add(Duration::from_secs(self.mebibytes))
         } else {
             QUERY_TIMEOUT
         }

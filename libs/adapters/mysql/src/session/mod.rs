@@ -29,6 +29,7 @@ use bloodraven_types::applier_error::ApplierError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+pub use self::tables::dictionary_scan_timeout;
 use crate::connection::Connection;
 use crate::connector::{Connector, SESSION_SETTINGS};
 use crate::error_text::error_text;

@@ -10,9 +10,6 @@ use super::MysqlSession;
 use crate::rows::{column, display_column, only_row, rows};
 use crate::statement::Statement;
 
-/// The queries scan the whole data dictionary, so each table adds to their timeout: ten times what it typically takes.
-const BASE_TIMEOUT: Duration = Duration::from_secs(60);
-const TIMEOUT_PER_TABLE: Duration = Duration::from_millis(10);
 /// Reads no definition. The first count needs only `PROCESS`, and the second includes views and other engines.
 const TABLE_COUNT_QUERY: &str = "SELECT GREATEST((SELECT COUNT(*) FROM information_schema.innodb_datafiles), \
      (SELECT COUNT(*) FROM information_schema.tables)) AS total";
@@ -70,12 +67,19 @@ const TABLE_LIST_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS 
      FROM information_schema.tables WHERE table_type = 'BASE TABLE' \
      AND (table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'bloodraven') OR table_schema = 'mysql' AND table_name = 'user')";
 
+/// The time limit for queries that read the definitions of this many tables. Each table gets ten times what it typically takes.
+pub fn dictionary_scan_timeout(tables: u32) -> Duration {
+    Duration::from_secs(60) + Duration::from_millis(10) * tables
+}
+
 impl MysqlSession {
     /// The time limit for a query that visits every table.
     pub(super) async fn scan_timeout(&self) -> Result<Duration, DatabaseError> {
         let statement = Statement::read_only(TABLE_COUNT_QUERY).with_display_text("SELECT the number of tables");
-        let count = self.read(statement, BASE_TIMEOUT, |answer| column(only_row(answer, 0)?, "total"));
-        Ok(BASE_TIMEOUT + TIMEOUT_PER_TABLE.saturating_mul(count.await?))
+        let count = self.read(statement, dictionary_scan_timeout(0), |answer| {
+            column(only_row(answer, 0)?, "total")
+        });
+        count.await.map(dictionary_scan_timeout)
     }
 
     pub(super) async fn has_keyring(&self) -> Result<bool, DatabaseError> {
