@@ -10,7 +10,7 @@ if [[ ! $turn =~ ^[1-9][0-9]*$ ]]; then
     exit 1
 fi
 # shellcheck disable=SC2034 # .ci/run uses it.
-part=$(((turn - 1) % 4 + 1))
+part=$(((turn + 3) % 8 + 1))
 
 # Fails if the counter has not been advanced for 50 commits. In a shallow clone, only the fetched commits count.
 check_turn() {

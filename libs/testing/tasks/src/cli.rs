@@ -223,8 +223,8 @@ pub struct Test {
     /// main job, or all that match the filter.
     #[arg(long)]
     pub all: bool,
-    /// Add this quarter of the tests on real servers, simulation runs and mutants.
-    #[arg(long, value_name = "1..4", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=LongTests::PARTS))]
+    /// Add this eighth of the tests on real servers, simulation runs and mutants.
+    #[arg(long, value_name = "1..8", conflicts_with = "all", value_parser = clap::value_parser!(u64).range(1..=LongTests::PARTS))]
     pub part: Option<u64>,
     /// On real servers, run the edited tests and those that cover the changed directories, for about 15 minutes at most.
     #[arg(long, conflicts_with_all = ["filter", "all", "part"])]

@@ -1,4 +1,4 @@
-//! Selects the long tests to run: none, all, or a quarter. CI rotates the quarters, so that four consecutive turns cover all.
+//! Selects the long tests to run: none, all, or an eighth. CI rotates the eighths, so that eight consecutive turns cover all.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub enum LongTests {
 
 impl LongTests {
     /// The number of parts that the long tests are split into.
-    pub const PARTS: u64 = 4;
+    pub const PARTS: u64 = 8;
 
     /// Whether the long test of this name is selected.
     #[must_use]
@@ -66,6 +66,6 @@ mod tests {
             assert!(parts.iter().copied().eq(0..whole), "{whole}: {parts:?}");
             assert_eq!(LongTests::All.of(whole), 0..whole);
         }
-        assert_eq!(LongTests::Part(3).to_string(), "3/4");
+        assert_eq!(LongTests::Part(3).to_string(), "3/8");
     }
 }

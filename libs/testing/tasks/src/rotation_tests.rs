@@ -55,7 +55,10 @@ fn is_accepted(commits: u32, script: &str) -> bool {
 fn every_test_gets_its_turn() {
     let (parts, commands): (Vec<u64>, Vec<Vec<String>>) = (1..=12).map(plan).unzip();
     assert!(
-        parts.iter().copied().eq((1..=LongTests::PARTS).cycle().take(12)),
+        parts
+            .iter()
+            .copied()
+            .eq((1..=LongTests::PARTS).cycle().skip(4).take(12)),
         "{parts:?}"
     );
     let commands = commands.concat();

@@ -183,7 +183,10 @@ mod tests {
     #[test]
     fn a_new_test_moves_no_other() {
         for name in [QUICK[0], IN_EVERY_PART[0]] {
-            assert_eq!(parts_that_run(name, &[stack_test(name)]), [1, 2, 3, 4]);
+            assert_eq!(
+                parts_that_run(name, &[stack_test(name)]),
+                Vec::from_iter(1..=LongTests::PARTS)
+            );
         }
         let before = parts_that_run("lease::old", &[stack_test("lease::old")]);
         assert_eq!(before.len(), 1);

@@ -8,7 +8,7 @@ use std::process::Command;
 /// Each test function with its seconds. `BLESS=1` takes them from the report of the last run, for the tests that were in it.
 const RECORD: &str = ".config/durations.txt";
 const REPORT: &str = "target/nextest/lab/tests.xml";
-/// The sum of the durations. CI runs a quarter of it on two stacks, beside the other levels, within its 90 minutes.
+/// The sum of the durations. CI runs an eighth of it on two stacks, beside the other levels, within its 90 minutes.
 const BUDGET_MINUTES: u64 = 300;
 /// What a test counts as until it is recorded: a typical one with a full stack.
 const UNRECORDED_SECONDS: u64 = 30;
