@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bloodraven_archive::Entry;
-use bloodraven_group::view::work::is_replacing_data;
+use bloodraven_group::view::work::{active_reclone, is_replacing_data};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::{Administrator, Host};
 use bloodraven_ports::ServerAddress;
@@ -153,13 +153,8 @@ impl Donor {
 
 /// A server takes part in one clone at a time, and repairing the group comes first.
 pub(super) fn is_needed_elsewhere(group: &Group, site: &SiteName) -> bool {
-    let reclone = group
-        .status
-        .reclone
-        .as_deref()
-        .filter(|reclone| !reclone.phase.is_terminal());
     is_replacing_data(group)
-        || reclone
+        || active_reclone(group)
             .is_some_and(|reclone| reclone.site == *site || reclone.donor.as_ref().is_none_or(|donor| donor == site))
 }
 

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use bloodraven_archive::{
     Cause, DEFAULT_RETENTION_DAYS, Entry, Manifest, expired_backups, retention_days, spare_backups_in_use,
 };
+use bloodraven_group::view::work::active_reclone;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::SiteName;
@@ -23,7 +24,7 @@ use crate::sites::{self, Server};
 use crate::sql;
 use crate::task::Task;
 
-/// A failover, a reclone or a damaged donor spoils one copy, but rarely the next.
+/// A failover or a damaged donor spoils one copy, but rarely the next.
 const ATTEMPTS: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -41,18 +42,27 @@ pub(crate) async fn take(task: &Task) -> Result<String> {
         if !accepted.is_empty() {
             failed_donors.clear();
         }
-        let error = match Donor::choose(&task.clients, &group, &head, &failed_donors).await {
+        let (donor, error) = match Donor::choose(&task.clients, &group, &head, &failed_donors).await {
             Ok(mut donor) => {
                 check::refuse_unsupported(&task.clients.config.backup, &mut donor.session).await?;
                 other_engines::check_access(task, &mut donor).await?;
                 let site: SiteName = donor.address.site.clone();
                 match Box::pin(make_copy(task, &head, donor, &Scope::all(accepted))).await {
                     Ok(made) => break made,
-                    Err(error) => error.context(format!("cannot back up \"{}\"", failed_donors.push_mut(site))),
+                    Err(error) => (Some(site.clone()), error.context(format!("cannot back up \"{site}\""))),
                 }
             }
-            Err(error) => error,
+            Err(error) => (None, error),
         };
+        // A reclone may occupy every donor for hours, and several may follow one another, so none uses up an attempt.
+        if let Some(reclone) = active_reclone(&task.clients.group().await?) {
+            task.progress
+                .begin("Preparing", format!("waiting for the reclone of \"{}\"", reclone.site));
+            tokio::time::sleep(RETRY_DELAY).await;
+            task.clients.wait_for(|group| active_reclone(group).is_none()).await;
+            continue;
+        }
+        failed_donors.extend(donor);
         if retries.next().is_none() {
             return Err(error);
         }

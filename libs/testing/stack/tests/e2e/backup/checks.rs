@@ -55,6 +55,8 @@ pub(super) async fn start(options: StackOptions) -> TestResult<Stack> {
 
 /// MySQL throttles a clone only after it has run at full speed for about 200 ms, which is enough for an empty server.
 pub(super) const PADDING: &str = "CREATE TABLE app.padding (id INT PRIMARY KEY) AUTOEXTEND_SIZE = 256M";
+/// Makes a clone of [`PADDING`] into the site take minutes.
+pub(super) const THROTTLE: &str = "SET GLOBAL clone_autotune_concurrency = OFF, GLOBAL clone_max_concurrency = 1, GLOBAL clone_max_data_bandwidth = 1";
 
 /// Executes a statement, and returns its GTID.
 pub(super) async fn commit(stack: &Stack, site: &str, statement: &str) -> TestResult<String> {

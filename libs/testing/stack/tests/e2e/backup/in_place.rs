@@ -6,13 +6,11 @@ use bloodraven_types::enums::{EmergencyPhase, RecoveryState};
 use bloodraven_types::{Group, annotation};
 use mysql_async::prelude::Queryable as _;
 
-use super::checks::PADDING;
+use super::checks::{PADDING, THROTTLE};
 use crate::fleet::fixture::*;
 use crate::support::{events, set_delay, writable_sites};
 
 pub(super) const ALL_SITES: [&str; 3] = [IAD, PDX, ORD];
-/// Makes a clone of [`PADDING`] into the site take minutes.
-const THROTTLE: &str = "SET GLOBAL clone_autotune_concurrency = OFF, GLOBAL clone_max_concurrency = 1, GLOBAL clone_max_data_bandwidth = 1";
 
 pub(super) async fn select(stack: &Stack, site: &str, expression: &str) -> TestResult<String> {
     let mut root = stack.lab().mysql(site).await?;

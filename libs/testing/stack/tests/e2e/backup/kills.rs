@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bloodraven_lab::ProcessName;
 use bloodraven_stack::{Component, Stack, Storage};
-use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
+use bloodraven_types::enums::ReclonePhase;
+use bloodraven_types::{Group, annotation};
 
-use super::checks::{Contents, PADDING, assert_refused, assert_restores, commit, start};
+use super::checks::{Contents, PADDING, THROTTLE, assert_refused, assert_restores, commit, start};
 use crate::fleet::fixture::{
-    IAD, ORD, PDX, SCENARIO_TIMEOUT, TestResult, eventually, fail_over_to, insert, options, run,
+    IAD, ORD, PDX, SCENARIO_TIMEOUT, TestResult, as_root, eventually, fail_over_to, insert, options, run,
 };
 
 /// A backup and a verification that are killed at each step, together with the archiver, finish, and no transaction is
@@ -114,5 +115,39 @@ async fn no_failover_waits_for_a_backup() -> TestResult {
         Ok((!work.exists()).then_some(()))
     })
     .await?;
+    Ok(stack.down().await?)
+}
+
+/// A backup waits for a reclone that occupies its only donor, and then succeeds without a warning.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_a_reclone() -> TestResult {
+    let stack = start(options("awaits-reclone").with_backup(Storage::Directory)).await?;
+    commit(&stack, IAD, PADDING).await?;
+    run(&stack, &format!("pause orders {ORD}")).await?;
+    as_root(&stack, PDX, &[THROTTLE]).await?;
+    let request = format!("{}={PDX}:confirm=orders", annotation::RECLONE_SITE);
+    let annotated = stack
+        .kubectl(["annotate", "mysqlfailovergroup", "orders", &request])
+        .await?;
+    assert!(annotated.status.success());
+    let is_cloning = |group: &Group| {
+        group
+            .status
+            .reclone
+            .as_ref()
+            .is_some_and(|reclone| reclone.phase == ReclonePhase::Cloning)
+    };
+    stack.wait_until("the reclone", SCENARIO_TIMEOUT, is_cloning).await?;
+
+    let id = stack.request_operation(OperationKind::Backup).await?;
+    let is_waiting = |group: &Group| {
+        let backup = group.latest_operation(OperationKind::Backup);
+        backup.is_some_and(|backup| backup.id == id && backup.message.contains("the reclone of \"pdx\""))
+    };
+    stack
+        .wait_until("the waiting backup", SCENARIO_TIMEOUT, is_waiting)
+        .await?;
+    as_root(&stack, PDX, &["SET GLOBAL clone_max_data_bandwidth = 0"]).await?;
+    assert_eq!(stack.wait_for_success(&id).await?.warnings, [""; 0]);
     Ok(stack.down().await?)
 }
