@@ -5,15 +5,17 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use bloodraven_mysql::{Administrator, Inserts};
+use bloodraven_mysql::{Administrator, AdministratorError, Inserts};
 use bloodraven_mysql_admin::query::{self, Row};
 use bloodraven_mysql_admin::table::indexes::{Deferral, LoadPlan};
 use bloodraven_mysql_admin::table::rows::{Checksum, Columns};
 use bloodraven_mysql_admin::table::{ROW_ESTIMATES, Table};
+use bloodraven_types::sql::identifier;
 use bloodraven_types::text::{counted, listed};
 use futures::future::try_join_all;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -43,6 +45,8 @@ const TABLE_COST: u64 = 1000;
 const PATIENCE: &str = "SET lock_wait_timeout = 604800";
 /// In the chart, this directory is on the data volume, whereas the default is on the node's disk. Other servers refuse it.
 const SORT_ON_VOLUME: &str = "SET innodb_tmpdir = '/var/lib/mysql-start'";
+/// `ER_BAD_FIELD_ERROR`, `ER_NO_SUCH_TABLE` and `ER_TABLE_DEF_CHANGED`.
+const DEFINITION_CHANGED: [u16; 3] = [1054, 1146, 1412];
 const PARENTS: &str = "SELECT unique_constraint_schema AS schema_name, referenced_table_name AS table_name \
      FROM information_schema.referential_constraints WHERE NOT unique_constraint_name <=> 'PRIMARY'";
 
@@ -122,9 +126,8 @@ impl Copier<'_> {
             let definition = table.id.definition(self.head).await?;
             let mut plan = LoadPlan::of(&definition);
             let is_worthwhile = estimated_rows >= MIN_ROWS_TO_DEFER && !parents.contains(&table.id);
-            // The server refuses, for example, to drop the only index of an AUTO_INCREMENT column.
             if let Some(deferral) = plan.deferral.take().filter(|_| is_worthwhile)
-                && (query::refusal(self.head, &alter(table, &deferral.drop_all)).await?).is_none()
+                && try_defer(self.head, table, &definition, &deferral).await?
             {
                 plan.deferral = Some(deferral);
             }
@@ -188,11 +191,36 @@ impl Load<'_> {
             head.query(&alter(self.table, add_foreign_keys)).await?;
         }
         ensure!(
-            without_counter(&self.table.id.definition(head).await?) == without_counter(&self.definition),
-            "its definition has changed while its indexes were built; use --method clone"
+            has_definition(head, self.table, &self.definition).await?,
+            "its definition has changed while its indexes were built"
         );
         Ok(())
     }
+}
+
+/// Drops the indexes of an empty table, if a rehearsal shows that adding them restores its definition. Otherwise creates it again.
+///
+/// The server refuses, for example, to drop the only index of an `AUTO_INCREMENT` column. Any `ALTER TABLE` also parses the
+/// table's expressions again, which can change the literals of a `CHECK`.
+async fn try_defer(head: &mut Administrator, table: &Object, definition: &str, deferral: &Deferral) -> Result<bool> {
+    let steps = [&deferral.drop_all, &deferral.add_indexes, &deferral.add_foreign_keys];
+    let steps = steps.iter().filter(|clauses| !clauses.is_empty());
+    let rehearsal = Vec::from_iter(steps.map(|clauses| alter(table, clauses))).join("; ");
+    let is_safe = query::refusal(head, &rehearsal).await?.is_none() && has_definition(head, table, definition).await?;
+    let statement = if is_safe {
+        alter(table, &deferral.drop_all)
+    } else {
+        let (schema, name) = (identifier(&table.id.schema), identifier(&table.id.name));
+        format!("USE {schema}; DROP TABLE {name}; {}", table.definition)
+    };
+    head.query(&statement)
+        .await
+        .with_context(|| format!("cannot prepare {table}"))?;
+    Ok(is_safe)
+}
+
+async fn has_definition(head: &mut Administrator, table: &Object, definition: &str) -> Result<bool> {
+    Ok(without_counter(&table.id.definition(head).await?) == without_counter(definition))
 }
 
 fn alter(table: &Object, clauses: &str) -> String {
@@ -212,14 +240,25 @@ async fn read<'a>(
         format!("{rows}; {checksum}; ROLLBACK TO SAVEPOINT copied")
     });
     let statements = Vec::from_iter(statements).join("; ");
-    let mut results = source.read_as_inserts(&statements, String::new()).await?;
+    let results = source.read_as_inserts(&statements, String::new()).await;
+    let mut results = results.map_err(|error| explain_read(error.into(), "the tables"))?;
     for load in loads {
         let pending = Arc::new(load);
         let queued = read_table(&mut results, &pending, buffer, queue).await;
-        queued.with_context(|| format!("cannot copy {}", load.table))?;
+        queued.map_err(|error| explain_read(error, load.table))?;
         release(pending, filled)?;
     }
     Ok(())
+}
+
+fn explain_read(error: anyhow::Error, what: impl Display) -> anyhow::Error {
+    let is_altered = query::error_code(&error).is_some_and(|code| DEFINITION_CHANGED.contains(&code));
+    let advice = if is_altered {
+        "; hold back its DDL until the seed is complete"
+    } else {
+        ""
+    };
+    anyhow!("cannot read {what} from the source: {error:#}{advice}")
 }
 
 async fn read_table<'a>(
@@ -302,7 +341,13 @@ async fn finish<'a>(
     while let Some(load @ Load { table, .. }) = receive(unfinished).await {
         if let Some(deferral) = &load.plan.deferral {
             let built = head.query(&alter(table, &deferral.add_indexes)).await;
-            built.with_context(|| format!("cannot build the indexes of {table}, which needs twice their space"))?;
+            let is_refused = matches!(built, Err(AdministratorError::Refused { .. }));
+            let hint = if is_refused {
+                ", which needs twice their space"
+            } else {
+                ""
+            };
+            built.with_context(|| format!("cannot build the indexes of {table}{hint}"))?;
         }
         let checksum = load.columns.checksum(head, &table.id).await;
         let checksum = checksum.with_context(|| format!("cannot compare {table}"))?;

@@ -116,7 +116,7 @@ async fn a_dump_copies_everything() -> TestResult {
 /// one without a key keeps the order of its rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_tables_keep_their_definitions() -> TestResult {
-    const TABLES: [(&str, &str); 6] = [
+    const TABLES: [(&str, &str); 7] = [
         (
             "parent",
             "PRIMARY KEY (id), KEY z (n) INVISIBLE, UNIQUE KEY a (text(9), id DESC) COMMENT 'a, (b'",
@@ -135,6 +135,11 @@ async fn large_tables_keep_their_definitions() -> TestResult {
             "PRIMARY KEY (id), KEY (n)) PARTITION BY HASH (id) (PARTITION p, PARTITION q",
         ),
         ("unordered", "KEY (text(3))"),
+        // `ALTER TABLE` would convert this literal to the column's character set.
+        (
+            "checked",
+            "PRIMARY KEY (id), KEY (n), state CHAR(9) CHARSET latin1, CHECK (state <> _utf8mb4'é')",
+        ),
     ];
     let source = OutsideServer::up(None).await?;
     for (name, keys) in TABLES {
@@ -161,7 +166,7 @@ async fn large_tables_keep_their_definitions() -> TestResult {
     }
     let alterations: Option<(String, u32)> = ours.query_first("SHOW GLOBAL STATUS LIKE 'Com_alter_table'").await?;
     assert!(
-        alterations.is_some_and(|(_, count)| count >= 7),
+        alterations.is_some_and(|(_, count)| count >= 17),
         "no index was deferred"
     );
     Ok(stack.down().await?)
