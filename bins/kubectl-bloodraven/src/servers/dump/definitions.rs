@@ -120,9 +120,11 @@ impl Object {
     }
 
     fn possible_loss(&self) -> Option<&'static str> {
-        let in_table =
-            || printing::lost_emoji(&self.definition).or_else(|| printing::rounded_default(&self.definition));
-        let in_table = self.is_table().then(in_table).flatten();
+        let checks = [printing::lost_emoji, printing::lost_bytes, printing::rounded_default];
+        let in_table = checks
+            .iter()
+            .filter(|_| self.is_table())
+            .find_map(|check| check(&self.definition));
         in_table.or_else(|| printing::converted_literal(&self.definition, &self.client_character_set))
     }
 

@@ -14,6 +14,16 @@ pub fn lost_emoji(table: &str) -> Option<&'static str> {
     (is_wide && columns(table).any(has_marks)).then_some("replaced emoji with ?")
 }
 
+/// A table's expressions are printed as if they were UTF-8, so a byte of a literal such as `_latin1'é'` becomes a question mark.
+/// `ALTER TABLE` gives a literal the character set of the column that it is compared with.
+pub fn lost_bytes(table: &str) -> Option<&'static str> {
+    let all = Vec::from_iter(tokens(table));
+    let is_foreign = |name: &str| name.starts_with('_') && !name.starts_with("_utf8") && name != "_ascii";
+    all.windows(2)
+        .any(|pair| matches!(pair, [name, literal] if is_foreign(name.text) && literal.text.contains('?')))
+        .then_some("replaced characters of a literal with ?")
+}
+
 /// A FLOAT is printed with six digits, although it has more.
 pub fn rounded_default(table: &str) -> Option<&'static str> {
     let count_digits = |line: &str| {
@@ -59,6 +69,19 @@ mod tests {
         ] {
             let table = format!("  `f` float NOT NULL DEFAULT '{default}',");
             assert_eq!(rounded_default(&table).is_some(), expected, "{default}");
+        }
+    }
+
+    /// A question mark is suspect only in a literal whose character set is neither UTF-8 nor ASCII.
+    #[test]
+    fn marks_in_foreign_literals_are_suspect() {
+        for (text, expected) in [
+            ("CHECK ((`s` <> _latin1'caf?'))", true),
+            ("CHECK ((`s` <> _latin1'a')) COMMENT '_latin1 ?'", false),
+            ("CHECK (regexp_like(`s`,_utf8mb4'a?'))", false),
+            ("`_a` text DEFAULT (_ascii'?')", false),
+        ] {
+            assert_eq!(lost_bytes(text).is_some(), expected, "{text}");
         }
     }
 

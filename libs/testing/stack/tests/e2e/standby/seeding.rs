@@ -210,6 +210,8 @@ async fn a_dump_refuses_what_it_would_change() -> TestResult {
     )
     .await?;
     assert_refused(&stack, "emoji").await;
+    unlogged("DROP TABLE app.votes; CREATE TABLE app.votes (v CHAR CHECK (v <> 'é')) CHARSET latin1; ALTER TABLE app.votes FORCE").await?;
+    assert_refused(&stack, "replaced characters of a literal").await;
     unlogged("DROP TABLE app.votes").await?;
     source
         .execute(&format!("XA START 'a'; {INSERT}; XA END 'a'; XA PREPARE 'a'"))
