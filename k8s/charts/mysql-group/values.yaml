@@ -74,7 +74,7 @@ mysql:
   # production, request as much as the limit, so that a node under memory pressure does not evict the server.
   resources:
     requests:
-      cpu: 250m
+      cpu: 200m
       memory: 1Gi
     limits:
       memory: 2Gi
@@ -134,9 +134,11 @@ sidecar:
     pullPolicy: IfNotPresent
   # Any sidecar configuration key except passwords; see k8s/docs/6-reference/configuration.md.
   settings: {}
+  # The CPU request is several times the usage, because it sets the sidecar's share of a busy node. A primary whose sidecar cannot
+  # renew the write lease is fenced.
   resources:
     requests:
-      cpu: 20m
+      cpu: 70m
       memory: 32Mi
     limits:
       memory: 128Mi

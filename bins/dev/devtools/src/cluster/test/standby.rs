@@ -43,7 +43,10 @@ impl Steps<'_> {
             ..east.clone()
         };
         manual.set_group_values(&self.images.group_values(self.images.older_mysql.as_ref()));
-        manual.set_group_values(&[NO_COOLDOWN, "mysql.resources.requests.cpu=50m"]);
+        manual.set_group_values(&[
+            NO_COOLDOWN,
+            "mysql.resources.requests.cpu=50m,sidecar.resources.requests.cpu=20m",
+        ]);
         manual.set_controller_values(&self.images.controller_values());
         // The guide's upgrade must keep the NATS cluster that `install_controllers` installs.
         manual.set_controller_values(&["highAvailability=true".to_owned()]);
