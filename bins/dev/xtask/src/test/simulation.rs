@@ -34,7 +34,8 @@ const CAMPAIGNS: [Campaign; 8] = [
     },
     Campaign {
         kind: "lease",
-        seeds: 3_000,
+        // One seed in a hundred has the third outcome, and every part needs it.
+        seeds: 6_000,
         outcome_shares: &[("1 writer: Promoted", 8), ("1 writer: no emergency", 16)],
         distinct_outcomes: 2,
     },
