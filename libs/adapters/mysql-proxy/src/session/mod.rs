@@ -230,6 +230,8 @@ impl Session<'_> {
                 return Ok(None);
             }
             let survey = self.backend.survey_to_detach();
+            let login = chore.filter(|(_, chore)| *chore == Chore::Detach);
+            let login = login.map(|_| self.backend.check_login());
             // A command interrupts these waits, unlike the chore.
             let due = async {
                 let (at, chore) = chore?;
@@ -242,7 +244,11 @@ impl Session<'_> {
                         }
                         shared.shedding.acquire().await.ok()
                     }
-                    Chore::Detach | Chore::Ping | Chore::Evict | Chore::Close => None,
+                    Chore::Detach => {
+                        let _ = login?.wait_for(|verdict| *verdict != Verdict::Pending).await;
+                        None
+                    }
+                    Chore::Ping | Chore::Evict | Chore::Close => None,
                 };
                 Some((chore, permit))
             };
