@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use bloodraven_group::standby;
 use bloodraven_prerequisites::{
     Finding, LookupError, Objects, PodTolerations, Pods, Survey, check_account_hardening, check_application_accounts,
@@ -70,12 +71,18 @@ pub(crate) async fn run(server: &ApiServer, options: &Doctor) -> anyhow::Result<
         found.extend(source::for_doctor(server, &group, options.source_address.as_deref(), &variables).await);
         anyhow::Ok(found)
     };
-    let (found, objects, (exposure, skipped), restarts) = tokio::join!(
+    let (dry_run, found, mut objects, (exposure, skipped), restarts) = tokio::join!(
+        Box::pin(run_controller_checks(server, &group)),
         Box::pin(servers),
         Box::pin(read_related_objects(server, &group)),
         Box::pin(exposure::read(server, &group)),
         Box::pin(check_restarts(server, &group)),
     );
+    match dry_run {
+        Ok(DryRunOutcome::Completed(answer)) => objects.dry_run = Some(*answer),
+        Ok(DryRunOutcome::TimedOut(_)) => objects.dry_run_timed_out = true,
+        Err(error) => objects.skipped.push(format!("the controllers' own checks ({error:#})")),
+    }
     let mut found = found?;
     found.extend(without_repeated_problems(
         judge_group(&group, &objects, clock::now()),
@@ -191,36 +198,25 @@ async fn read_related_objects(server: &ApiServer, group: &Group) -> Objects {
             Err(error) => objects.skipped.push(format!("Secret {name} ({})", root_cause(&error))),
         }
     }
-    run_controller_checks(server, group, &mut objects).await;
     objects
 }
 
 /// Requests a dry run, for which the topology manager checks every controller on the bus, and every server using the
 /// controllers' accounts.
-async fn run_controller_checks(server: &ApiServer, group: &Group, objects: &mut Objects) {
+async fn run_controller_checks(server: &ApiServer, group: &Group) -> anyhow::Result<DryRunOutcome> {
     let active = group.status.active_site.as_ref();
     let target = group
         .spec
         .sites
         .iter()
         .find(|site| site.role == SiteRole::PrimaryCandidate && Some(&site.name) != active);
-    let Some(target) = target else {
-        objects
-            .skipped
-            .push("the controllers' own checks (no site is eligible as a failover target)".to_owned());
-        return;
-    };
     let request = PlannedFailoverRequest {
-        target: target.name.clone(),
+        target: target.context("no site is eligible as a failover target")?.name.clone(),
         max_lag_wait: None,
         expect: None,
         end_blockers: false,
     };
-    match request_dry_run(server, &group.key.name, request).await {
-        Ok(DryRunOutcome::Completed(answer)) => objects.dry_run = Some(*answer),
-        Ok(DryRunOutcome::TimedOut(_)) => objects.dry_run_timed_out = true,
-        Err(error) => objects.skipped.push(format!("the controllers' own checks ({error:#})")),
-    }
+    request_dry_run(server, &group.key.name, request).await
 }
 
 /// Counts each site's MySQL pods, and adds their tolerations to `tolerations`.

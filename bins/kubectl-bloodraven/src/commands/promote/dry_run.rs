@@ -17,9 +17,13 @@ use crate::output::{exit, render};
 
 /// Requests a dry run and prints the result. The exit code is 0 only if nothing would block the failover.
 pub(crate) async fn run(server: &ApiServer, options: &Promote, request: PlannedFailoverRequest) -> anyhow::Result<u8> {
-    match request_dry_run(server, &options.group, request).await? {
+    let (outcome, hold) = tokio::join!(
+        request_dry_run(server, &options.group, request),
+        find_hold(server, &options.group)
+    );
+    match outcome? {
         DryRunOutcome::Completed(mut answer) => {
-            answer.findings.extend(find_hold(server, &options.group).await);
+            answer.findings.extend(hold);
             print(&answer, options.output)
         }
         DryRunOutcome::TimedOut(limit) => {

@@ -425,7 +425,14 @@ fn a_dry_run_finds_what_a_request_would_wait_for() {
         let (ctx, group) = (world.step_context(), world.group());
         let (sidecars, permissions) = (world.sidecars(), Rights::new());
         let answer = world
-            .run(dry_run(&ctx, &world.bus(), &sidecars, &group, &asked, &permissions))
+            .run(dry_run(
+                &ctx,
+                &world.bus(),
+                &sidecars,
+                &group,
+                &asked,
+                std::future::ready(permissions),
+            ))
             .unwrap();
         let mut findings = answer.findings.iter();
         let named = findings.any(|finding| finding.detail.starts_with("TargetNotReady"));

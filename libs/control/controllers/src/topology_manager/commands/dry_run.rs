@@ -22,14 +22,14 @@ use crate::common::{lease, probe};
 use crate::topology_manager::commands::cache_check;
 use crate::topology_manager::commands::preflight::{self, PreflightRequest, ReplicationProgress};
 
-/// Evaluates every precondition and returns all findings. `rights` holds the permissions that the controllers reported.
+/// Evaluates every precondition and returns all findings. `rights` asks the controllers for their permissions.
 pub async fn dry_run<P: Ports, K: Sidecars, B: Bus>(
     ctx: &StepContext<P>,
     bus: &B,
     sidecars: &K,
     group: &Group,
     asked: &DryRunRequest,
-    rights: &Rights,
+    rights: impl Future<Output = Rights>,
 ) -> DryRun {
     // The wait history of real runs must not affect a dry run.
     let ctx = &StepContext {
@@ -58,32 +58,11 @@ pub async fn dry_run<P: Ports, K: Sidecars, B: Bus>(
     let mut findings: Vec<Finding> = planned::preview(seen.as_ref().unwrap_or(group), request, ctx.clock.now())
         .into_iter()
         .collect();
-    findings.extend(judgement::permission_findings(rights));
-    if let Grant::Waiting(waiting) = judge::evaluate_admission(group, target, &answers) {
-        let detail = format!("{}: {}", waiting.reason, waiting.detail);
-        findings.push(Finding::blocks(Check::Claim, detail));
-    }
-    // A target that could not hold the write lease keeps a real request waiting too.
-    if let Some(site) = group.site(target)
-        && answers.get(target).is_some_and(Result::is_ok)
-        && let Some(detail) = lease::check_lease_readiness(ctx, sidecars, group, site).await
-    {
-        let detail = format!("{}: {detail}", WaitReason::TargetNotReady);
-        findings.push(Finding::blocks(Check::Claim, detail).at(target));
-    }
     let source = only_writable_site(group, &answers).filter(|source| source != target);
-    let mut following = ReplicationProgress::default();
-    if let Some(source) = source.as_ref().filter(|_| group.site(target).is_some()) {
-        let sites = SitePair::new(source, target);
-        match preflight::examine_servers(ctx, group, sites, &answers, preflight_request(group, request)).await {
-            Ok(found) => findings.extend(found),
-            Err(error) => findings.push(Finding::blocks(Check::NotVisible, error.to_string())),
-        }
-        let limit = group.spec.planned_failover.max_lag_at_fence;
-        following = measure_lag(ctx, group, sites, limit.get()).await;
-        findings.extend(check_lag_limit(group, sites, &following));
-        findings.extend(cache_check::dry_run_finding(bus, group, source, target).await);
-    }
+    let servers = check_servers(ctx, bus, sidecars, group, request, &answers, source.as_ref());
+    let (rights, (found, following)) = futures::join!(rights, servers);
+    findings.extend(judgement::permission_findings(&rights));
+    findings.extend(found);
     judgement::sort_blocking_first(&mut findings);
     DryRun {
         request: asked.to_string(),
@@ -97,6 +76,42 @@ pub async fn dry_run<P: Ports, K: Sidecars, B: Bus>(
         security_warnings: Vec::new(),
         findings,
     }
+}
+
+async fn check_servers<P: Ports>(
+    ctx: &StepContext<P>,
+    bus: &impl Bus,
+    sidecars: &impl Sidecars,
+    group: &Group,
+    request: &PlannedFailoverRequest,
+    answers: &ProbeResults,
+    source: Option<&SiteName>,
+) -> (Vec<Finding>, ReplicationProgress) {
+    let (target, mut findings) = (&request.target, Vec::new());
+    if let Grant::Waiting(waiting) = judge::evaluate_admission(group, target, answers) {
+        let detail = format!("{}: {}", waiting.reason, waiting.detail);
+        findings.push(Finding::blocks(Check::Claim, detail));
+    }
+    // A target that could not hold the write lease keeps a real request waiting too.
+    if let Some(site) = group.site(target)
+        && answers.get(target).is_some_and(Result::is_ok)
+        && let Some(detail) = lease::check_lease_readiness(ctx, sidecars, group, site).await
+    {
+        let detail = format!("{}: {detail}", WaitReason::TargetNotReady);
+        findings.push(Finding::blocks(Check::Claim, detail).at(target));
+    }
+    let Some(source) = source.filter(|_| group.site(target).is_some()) else {
+        return (findings, ReplicationProgress::default());
+    };
+    let sites = SitePair::new(source, target);
+    match preflight::examine_servers(ctx, group, sites, answers, preflight_request(group, request)).await {
+        Ok(found) => findings.extend(found),
+        Err(error) => findings.push(Finding::blocks(Check::NotVisible, error.to_string())),
+    }
+    let following = measure_lag(ctx, group, sites, group.spec.planned_failover.max_lag_at_fence.get()).await;
+    findings.extend(check_lag_limit(group, sites, &following));
+    findings.extend(cache_check::dry_run_finding(bus, group, source, target).await);
+    (findings, following)
 }
 
 /// The preflight request that a real run would use for its first check.

@@ -74,25 +74,28 @@ async fn run_and_record<P: Ports, K: Sidecars>(
     group: &Group,
     value: &str,
 ) -> bool {
-    let answer = match DryRunRequest::parse(value) {
-        Ok(request) => {
-            let rights = client.check_permissions(group).await;
-            dry_run::dry_run(ctx, client.bus(), sidecars, group, &request, &rights).await
+    let run = async {
+        match DryRunRequest::parse(value) {
+            Ok(request) => {
+                let rights = client.check_permissions(group);
+                dry_run::dry_run(ctx, client.bus(), sidecars, group, &request, rights).await
+            }
+            Err(error) => DryRun {
+                request: String::new(),
+                target_site: SiteName::new(value.split(':').next().unwrap_or_default()),
+                source_site: None,
+                time: ctx.clock.now().whole_seconds(),
+                target_lag_milliseconds: None,
+                missing_transactions: None,
+                security_warnings: Vec::new(),
+                findings: vec![Finding::blocks(Check::Request, error.to_string())],
+            },
         }
-        Err(error) => DryRun {
-            request: String::new(),
-            target_site: SiteName::new(value.split(':').next().unwrap_or_default()),
-            source_site: None,
-            time: ctx.clock.now().whole_seconds(),
-            target_lag_milliseconds: None,
-            missing_transactions: None,
-            security_warnings: Vec::new(),
-            findings: vec![Finding::blocks(Check::Request, error.to_string())],
-        },
     };
+    let (answer, security_warnings) = futures::join!(run, client.security_warnings(group));
     let answer = DryRun {
         request: value.to_owned(),
-        security_warnings: client.security_warnings(group).await,
+        security_warnings,
         ..answer
     };
     tracing::info!(group = %group.key, request = value, wouldStart = answer.would_start(), findings = answer.findings.len(), "dry run completed");
