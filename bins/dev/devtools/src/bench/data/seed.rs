@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use bloodraven_lab::{FaultNetwork, LinkFault, LinkRule};
-use bloodraven_stack::OutsideServer;
+use bloodraven_stack::{OutsideServer, StackOptions};
 
 use super::{Case, run_verb, stack_options};
 use crate::bench::peers::{self, LogicalTool};
@@ -18,7 +18,7 @@ impl Case<'_> {
     pub(super) async fn measure_seed(&mut self) -> Result<()> {
         let source = OutsideServer::up_with(peers::size_for_data).await?;
         self.orders.load(&source.lab).await?;
-        let stack = source.start_standby(stack_options(self.release, 1)).await?;
+        let stack = source.start_standby(standby_options(self.release)).await?;
         if !self.release.is_baseline {
             let socket = &source.lab.sites().first().context("the source has no server")?.socket;
             if let Some([saved, loaded]) = LogicalTool::Mydumper.measure(&stack, socket, &self.orders).await? {
@@ -32,6 +32,11 @@ impl Case<'_> {
     }
 }
 
+/// A group of 0.4.0 needs two sites, so its time includes a reclone.
+fn standby_options(release: &Release) -> StackOptions {
+    stack_options(release, if release.is_baseline { 2 } else { 1 })
+}
+
 /// The difference between a seed with many small tables and one with none, for each table.
 pub(super) async fn measure_distant(release: &Release) -> Result<f64> {
     let (source, relays) = (OutsideServer::up(None).await?, FaultNetwork::default());
@@ -42,7 +47,7 @@ pub(super) async fn measure_distant(release: &Release) -> Result<f64> {
         fault: LinkFault::Delay(ROUND_TRIP / 2),
     }]);
     let seed = async || {
-        let stack = source.start_standby(stack_options(release, 1)).await?;
+        let stack = source.start_standby(standby_options(release)).await?;
         stack
             .wait_for_source(bloodraven_types::source::SourceState::NeedsSeed)
             .await?;
