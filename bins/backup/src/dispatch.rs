@@ -64,7 +64,10 @@ impl Dispatcher<'_> {
             if let Some(jobs) = self.jobs.as_mut().filter(|_| kind != OperationKind::DryRun) {
                 // A Job of one kind must not hold up a restore.
                 outcome = outcome.and(jobs.reconcile(self.clients, &group, kind).await);
-            } else if !is_cleaning && let Some(operation) = running_operation(&group, kind) {
+            } else if let Some(operation) = running_operation(&group, kind)
+                // A group without a writer does not wait for a removal, which may hang.
+                && (!is_cleaning || worker::must_resume(&group, kind))
+            {
                 self.tasks.entry(kind).or_insert_with(|| {
                     let work = Box::pin(worker::run(self.clients.clone(), kind, fingerprint(&group, operation)));
                     AbortOnDropHandle::new(tokio::spawn(async move {
