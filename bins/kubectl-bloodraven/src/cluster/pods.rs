@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bloodraven_prerequisites::{BREAK_ON_RESTART, PodTolerations};
+use bloodraven_types::group::SiteSpec;
 use bloodraven_types::taints::Toleration;
 use bloodraven_types::{Group, SiteName};
+use futures::future::try_join_all;
 use k8s_openapi::api::apps;
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
@@ -35,28 +37,26 @@ pub(crate) async fn list(server: &ApiServer, namespace: &str, params: &ListParam
 /// A `StatefulSet` as returned by the API server.
 pub(crate) struct StatefulSet(DynamicObject);
 
-/// The `StatefulSet` objects of a namespace.
-pub(crate) async fn list_stateful_sets(server: &ApiServer, namespace: &str) -> Result<Vec<StatefulSet>, kube::Error> {
+/// The `StatefulSet` that has a replica with the name of this pod, `<name>-<ordinal>`.
+pub(crate) async fn find_stateful_set(
+    server: &ApiServer,
+    namespace: &str,
+    pod: &str,
+) -> Result<Option<StatefulSet>, kube::Error> {
+    let Some((name, _)) = (pod.rsplit_once('-')).filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok()) else {
+        return Ok(None);
+    };
     let resource = ApiResource::erase::<apps::v1::StatefulSet>(&());
     let api = Api::namespaced_with(server.client(), namespace, &resource);
-    Ok(api
-        .list(&ListParams::default())
-        .await?
-        .into_iter()
-        .map(StatefulSet)
-        .collect())
+    // The chart's role for rollouts may list these objects, but not get one.
+    let named = ListParams::default().fields(&format!("metadata.name={name}"));
+    Ok(api.list(&named).await?.into_iter().next().map(StatefulSet))
 }
 
 impl StatefulSet {
     /// The object's name.
     pub(crate) fn name(&self) -> String {
         self.0.name_any()
-    }
-
-    /// Whether the pod has the name of one of its replicas, `<name>-<ordinal>`.
-    pub(crate) fn owns_pod(&self, pod: &str) -> bool {
-        pod.rsplit_once('-')
-            .is_some_and(|(name, ordinal)| name == self.name() && ordinal.parse::<u32>().is_ok())
     }
 
     /// Whether a change of the pod template restarts nothing.
@@ -285,6 +285,16 @@ pub(crate) async fn site_pods(
         labels.collect::<Vec<_>>().join(",")
     };
     list(server, &group.key.namespace, &ListParams::default().labels(&selector)).await
+}
+
+/// The MySQL pods of each site. The API server selects them, because a namespace may have thousands of others.
+pub(crate) async fn mysql_pods<'a>(
+    server: &ApiServer,
+    group: &'a Group,
+) -> Result<Vec<(&'a SiteSpec, Vec<Pod>)>, kube::Error> {
+    let sites = group.spec.sites.iter();
+    let listed = (sites.clone()).map(|site| site_pods(server, group, &site.name, "mysql", &site.pod_selector));
+    Ok(sites.zip(try_join_all(listed).await?).collect())
 }
 
 /// Adds each pod once, because a site's cache may run in its MySQL pod.

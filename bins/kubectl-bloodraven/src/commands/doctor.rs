@@ -25,7 +25,7 @@ use crate::clock;
 use crate::cluster::api::ApiServer;
 use crate::cluster::dry_run::{DryRunOutcome, request_dry_run};
 use crate::cluster::failure::root_cause;
-use crate::cluster::pods::{Pod, collect_tolerations, protected_caches, site_pods};
+use crate::cluster::pods::{Pod, collect_tolerations, mysql_pods, protected_caches};
 use crate::cluster::{exposure, external_dns};
 use crate::operations::preparation::is_managed;
 use crate::output::exit;
@@ -226,8 +226,7 @@ async fn read_pods_by_site(
     tolerations: &mut Vec<PodTolerations>,
 ) -> Result<BTreeMap<SiteName, Pods>, kube::Error> {
     let mut found = BTreeMap::new();
-    for site in &group.spec.sites {
-        let pods = site_pods(server, group, &site.name, "mysql", &site.pod_selector).await?;
+    for (site, pods) in mysql_pods(server, group).await? {
         collect_tolerations(&site.name, &pods, tolerations);
         let is_primary = |pod: &&Pod| pod.label("shipstream.io/role") == Some("primary");
         let counted = Pods {

@@ -32,11 +32,16 @@ impl SecretLocation {
 
     /// Whether a site's sidecar gets its certificate elsewhere: it runs without this Secret, or has one from the
     /// `mysql-group` chart.
-    pub(super) async fn has_external_certificate(&self, server: &ApiServer, runs: bool) -> anyhow::Result<bool> {
+    pub(super) async fn has_external_certificate(
+        &self,
+        server: &ApiServer,
+        site_pods: &[Pod],
+        runs: bool,
+    ) -> anyhow::Result<bool> {
         if self.stored.is_some() {
             return Ok(false);
         }
-        if runs && !self.is_mounted(server).await {
+        if runs && !self.is_mounted(server, site_pods).await {
             return Ok(true);
         }
         let charts = Self::read(server, &self.namespace, &format!("mysql-{}", self.name)).await?;
@@ -45,10 +50,14 @@ impl SecretLocation {
 
     /// Whether a pod mounts the Secret. Such a pod keeps running for a while after the Secret is deleted to be
     /// recreated.
-    async fn is_mounted(&self, server: &ApiServer) -> bool {
-        let found = pods::list(server, &self.namespace, &ListParams::default()).await;
-        let mut secrets = found.iter().flatten().flat_map(Pod::secrets);
-        secrets.any(|name| name == self.name)
+    async fn is_mounted(&self, server: &ApiServer, site_pods: &[Pod]) -> bool {
+        let mounts = |pods: &[Pod]| pods.iter().flat_map(Pod::secrets).any(|name| name == self.name);
+        if !site_pods.is_empty() {
+            return mounts(site_pods);
+        }
+        // An adopted server's pod may not have its labels yet.
+        let all = pods::list(server, &self.namespace, &ListParams::default()).await;
+        all.is_ok_and(|all| mounts(&all))
     }
 }
 
@@ -89,7 +98,7 @@ mod tests {
             };
             let server = api_server(answers).await;
             assert_eq!(
-                place.has_external_certificate(&server, runs).await.unwrap(),
+                place.has_external_certificate(&server, &[], runs).await.unwrap(),
                 expected,
                 "{name}"
             );

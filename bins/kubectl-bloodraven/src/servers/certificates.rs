@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 use bloodraven_types::{Group, names};
+use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams, TypeMeta};
@@ -24,6 +25,7 @@ use super::certificate_secrets::{SecretLocation, entry};
 use super::connections::Sites;
 use crate::clock;
 use crate::cluster::api::ApiServer;
+use crate::cluster::pods::site_pods;
 
 /// The controllers' Secret, which the chart accepts as `certificates.existingSecret`.
 const CONTROLLERS_SECRET: &str = "bloodraven-controllers";
@@ -171,15 +173,14 @@ async fn required_certificates(
     sites: &Sites,
 ) -> anyhow::Result<Vec<(String, SecretLocation)>> {
     let (of, namespace) = (&group.key.name, &group.key.namespace);
-    let mut wanted = Vec::new();
-    for site in &group.spec.sites {
+    let wanted = try_join_all(group.spec.sites.iter().map(async |site| {
         let place = SecretLocation::read(server, namespace, &format!("{of}-{}-sidecar", site.name)).await?;
         let runs = sites.facts.get(&site.name).is_some_and(|facts| facts.has_sidecar);
-        if !place.has_external_certificate(server, runs).await? {
-            wanted.push((names::sidecar_certificate(&group.key, &site.name), place));
-        }
-    }
-    Ok(wanted)
+        let pods = site_pods(server, group, &site.name, "mysql", &site.pod_selector).await;
+        let is_external = (place.has_external_certificate(server, &pods.unwrap_or_default(), runs)).await?;
+        anyhow::Ok((!is_external).then(|| (names::sidecar_certificate(&group.key, &site.name), place)))
+    }));
+    Ok(wanted.await?.into_iter().flatten().collect())
 }
 
 impl SecretLocation {

@@ -7,6 +7,7 @@ use bloodraven_mysql::{Administrator, AdministratorError, MysqlDatabase, MysqlOp
 use bloodraven_ports::{Database as _, ServerAddress};
 use bloodraven_prerequisites::Table;
 use bloodraven_types::SiteName;
+use futures::future::join_all;
 
 /// The longest pause on a waiting session. Load balancers in front of an API server commonly close a connection, and
 /// with it a forwarded port, after 60 idle seconds.
@@ -91,6 +92,24 @@ impl Client {
         self.sessions
             .insert(target.address.site.clone(), target.connect().await?);
         Ok(())
+    }
+
+    /// Opens a session with each target's site at once, and returns the sites that have refused it.
+    pub(crate) async fn connect_all(&mut self, targets: &[Target]) -> Vec<(SiteName, Refusal)> {
+        let mut refusals = Vec::new();
+        for (target, session) in targets.iter().zip(join_all(targets.iter().map(Target::connect)).await) {
+            let site = target.address.site.clone();
+            match session {
+                Ok(session) => drop(self.sessions.insert(site, session)),
+                Err(error) => refusals.push((site, error.into())),
+            }
+        }
+        refusals
+    }
+
+    /// The sessions, for statements that run on all sites at once.
+    pub(super) fn sessions(&mut self) -> impl Iterator<Item = (&SiteName, &mut Administrator)> {
+        self.sessions.iter_mut()
     }
 
     /// Waits for `duration` without letting any session become idle.

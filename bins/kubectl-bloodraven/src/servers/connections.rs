@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
-use bloodraven_mysql::{AdministratorError, ClientTls, Host, MysqlOptions};
+use anyhow::Context;
+use bloodraven_mysql::{Administrator as Session, AdministratorError, ClientTls, Host, MysqlOptions};
 use bloodraven_ports::Password;
 use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
@@ -12,6 +12,7 @@ use bloodraven_prerequisites::{
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::query;
 use bloodraven_types::{Group, SiteName, kubectl};
+use futures::future::try_join_all;
 
 use super::args::Access;
 use super::client::{Client, Refusal, Target};
@@ -36,8 +37,6 @@ pub(crate) struct Sites {
     pub(crate) clocks: BTreeMap<SiteName, i64>,
     /// Findings for servers that could not be inspected.
     pub(crate) unread: Vec<Finding>,
-    /// The sites that are connected.
-    reached: Vec<SiteName>,
     /// The route to each site, which keeps its forwarded port open.
     routes: BTreeMap<SiteName, Route>,
 }
@@ -52,26 +51,21 @@ pub(crate) async fn connect_to_sites(
 ) -> anyhow::Result<Sites> {
     let login = login.credentials_for(group, access)?;
     let routes = open_routes(server, group, access).await?;
+    let route = |site: &SiteName| routes.get(site).context("a site has no route");
+    let targets = (group.spec.sites.iter()).map(|site| Ok(target(site, route(&site.name)?, login)));
+    let targets: Vec<Target> = targets.collect::<anyhow::Result<_>>()?;
+    let (mut client, mut unread) = (Client::default(), Vec::new());
+    for (site, refusal) in client.connect_all(&targets).await {
+        unread.push(unreadable_site_finding(group, &site, route(&site)?, &refusal));
+    }
     let mut sites = Sites {
-        client: Client::default(),
+        client,
         facts: BTreeMap::new(),
         refused: BTreeMap::new(),
         clocks: BTreeMap::new(),
-        unread: Vec::new(),
-        reached: Vec::new(),
-        routes: BTreeMap::new(),
+        unread,
+        routes,
     };
-    for site in &group.spec.sites {
-        let route = routes.get(&site.name).context("a site has no route")?;
-        let target = target(site, route, login);
-        match sites.client.connect(&target).await {
-            Ok(()) => sites.reached.push(site.name.clone()),
-            Err(refusal) => sites
-                .unread
-                .push(unreadable_site_finding(group, &site.name, route, &refusal)),
-        }
-    }
-    sites.routes = routes;
     sites.try_accounts(group, known).await?;
     sites.refresh_facts(group, known).await?;
     Ok(sites)
@@ -119,65 +113,94 @@ impl Sites {
         let questions = fact_queries(&known.accounts);
         let started = Instant::now();
         self.facts.clear();
-        for site in &self.reached {
-            let mut ask = async |text: &str| {
-                let answer = self.client.query(site, text).await;
-                answer.map_err(|refusal| anyhow!("inspecting {site}: {refusal}"))
-            };
-            if let Some(why) = unsupported_reason(&ask(PRODUCT_QUERY).await?) {
-                let fix = format!(
-                    "upgrade the server, or point the site at another one: {}",
-                    kubectl!(group.key.namespace, "edit", "mysqlfailovergroup", group.key.name)
-                );
-                self.unread.push(Finding::error(why).at_site(site).with_fix(fix));
-                continue;
+        let inspections = self.client.sessions().map(async |(site, session)| {
+            let inspection = inspect(session, &questions, started).await;
+            anyhow::Ok((site.clone(), inspection.with_context(|| format!("inspecting {site}"))?))
+        });
+        for (site, inspection) in try_join_all(inspections).await? {
+            match inspection {
+                Inspection::Unsupported(why) => {
+                    let fix = format!(
+                        "upgrade the server, or point the site at another one: {}",
+                        kubectl!(group.key.namespace, "edit", "mysqlfailovergroup", group.key.name)
+                    );
+                    self.unread.push(Finding::error(why).at_site(&site).with_fix(fix));
+                }
+                Inspection::Read { facts, clock } => {
+                    self.clocks.extend(clock.map(|clock| (site.clone(), clock)));
+                    self.facts.insert(site, *facts);
+                }
             }
-            let context = || format!("inspecting {site}");
-            let mut settings = query::parse_settings(&ask(&query::settings_query()).await?).with_context(context)?;
-            let binary_log = ask(query::binlog_filters_query(&settings)).await?;
-            settings.binlog_filters = query::parse_binlog_filters(&binary_log).with_context(context)?;
-            let undecryptable = ask(query::UNDECRYPTABLE_QUERY).await?;
-            settings.undecryptable = query::parse_undecryptable(&undecryptable).with_context(context)?;
-            let facts = Facts::read(settings, &ask(&questions).await?).with_context(context)?;
-            let clock = ask("SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock").await?;
-            let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);
-            if let Some(text_value) = value(&clock, "clock").and_then(|text_value| text_value.parse::<i64>().ok()) {
-                self.clocks.insert(site.clone(), text_value.saturating_sub(elapsed));
-            }
-            self.facts.insert(site.clone(), facts);
         }
         Ok(())
     }
 
     /// Logs in to each site with each account whose password is known, as the account's users would.
     pub(crate) async fn try_accounts(&mut self, group: &Group, known: &KnownAccounts) -> anyhow::Result<()> {
-        self.refused.clear();
-        let sites = group.spec.sites.iter().filter(|site| self.reached.contains(&site.name));
-        for site in sites {
+        let sites = self.client.sessions().filter_map(|(name, _)| group.site(name));
+        let refused = sites.map(async |site| {
             let route = self.routes.get(&site.name).context("a site has no route")?;
-            for login in &known.accounts {
-                let Some(password) = known.passwords.get(&login.role) else {
-                    continue;
-                };
-                let credentials = Credentials {
-                    user: login.user.clone(),
-                    password: password.clone(),
-                };
-                match target(site, route, &credentials).connect().await {
-                    Ok(session) => session.close().await,
-                    Err(AdministratorError::Refused {
-                        code: ACCESS_DENIED,
-                        detail,
-                    }) => {
-                        self.refused.insert((site.name.clone(), login.role), detail);
-                    }
-                    // Only access denied indicates a wrong password. The account's facts explain any other error.
-                    Err(_) => {}
-                }
-            }
-        }
+            anyhow::Ok(find_refused_accounts(site, route, known).await)
+        });
+        self.refused = try_join_all(refused).await?.into_iter().flatten().collect();
         Ok(())
     }
+}
+
+/// What a server has reported.
+enum Inspection {
+    /// The reason why the server cannot be a site.
+    Unsupported(String),
+    Read {
+        facts: Box<Facts>,
+        /// In microseconds, at the instant when the inspection of all servers started.
+        clock: Option<i64>,
+    },
+}
+
+async fn inspect(session: &mut Session, questions: &str, started: Instant) -> anyhow::Result<Inspection> {
+    let mut ask = async |text: &str| session.query(text).await.map_err(Refusal::from);
+    if let Some(why) = unsupported_reason(&ask(PRODUCT_QUERY).await?) {
+        return Ok(Inspection::Unsupported(why));
+    }
+    let mut settings = query::parse_settings(&ask(&query::settings_query()).await?)?;
+    settings.binlog_filters = query::parse_binlog_filters(&ask(query::binlog_filters_query(&settings)).await?)?;
+    settings.undecryptable = query::parse_undecryptable(&ask(query::UNDECRYPTABLE_QUERY).await?)?;
+    let facts = Box::new(Facts::read(settings, &ask(questions).await?)?);
+    let clock = ask("SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock").await?;
+    let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);
+    let clock = value(&clock, "clock").and_then(|text| Some(text.parse::<i64>().ok()?.saturating_sub(elapsed)));
+    Ok(Inspection::Read { facts, clock })
+}
+
+/// Tries one account at a time, because the server may have few connections left.
+async fn find_refused_accounts(
+    site: &SiteSpec,
+    route: &Route,
+    known: &KnownAccounts,
+) -> BTreeMap<(SiteName, Role), String> {
+    let mut refused = BTreeMap::new();
+    for login in &known.accounts {
+        let Some(password) = known.passwords.get(&login.role) else {
+            continue;
+        };
+        let credentials = Credentials {
+            user: login.user.clone(),
+            password: password.clone(),
+        };
+        match target(site, route, &credentials).connect().await {
+            Ok(session) => session.close().await,
+            Err(AdministratorError::Refused {
+                code: ACCESS_DENIED,
+                detail,
+            }) => {
+                refused.insert((site.name.clone(), login.role), detail);
+            }
+            // Only access denied indicates a wrong password. The account's facts explain any other error.
+            Err(_) => {}
+        }
+    }
+    refused
 }
 
 /// A column of the first row of the first result set.

@@ -24,7 +24,7 @@ use serde_json::json;
 use super::args::Access;
 use super::certificate_secrets::{SecretLocation, entry};
 use crate::cluster::api::ApiServer;
-use crate::cluster::pods::site_pods;
+use crate::cluster::pods::mysql_pods;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The ways to do without a Secret or a pin.
@@ -156,8 +156,7 @@ pub(crate) async fn enable_for_replicas(server: &ApiServer, group: &Group) -> an
         return Ok(());
     }
     let mut directories = BTreeSet::new();
-    for site in &group.spec.sites {
-        let pods = site_pods(server, group, &site.name, "mysql", &site.pod_selector).await?;
+    for (_, pods) in mysql_pods(server, group).await? {
         directories.insert(pods.iter().find_map(|pod| pod.mount_path(name)).map(str::to_owned));
     }
     if let [Some(directory)] = Vec::from_iter(directories).as_slice() {

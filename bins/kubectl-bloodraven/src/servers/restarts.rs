@@ -3,10 +3,9 @@
 use bloodraven_group::durability;
 use bloodraven_prerequisites::Finding;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::pods::is_mysql_pod;
 use bloodraven_types::{Group, kubectl, plugin};
+use futures::future::join_all;
 use kube::ResourceExt as _;
-use kube::api::ListParams;
 use serde_json::Value;
 
 use super::locate::find_service;
@@ -21,37 +20,28 @@ const PRE_STOP_TIMEOUT_SECONDS: u64 = 60;
 pub(crate) async fn check_restarts(server: &ApiServer, group: &Group) -> Vec<Finding> {
     let mut found: Vec<Finding> = check_acknowledgers(group).into_iter().collect();
     // `doctor` already reports pods that it cannot list.
-    let listed = pods::list(server, &group.key.namespace, &ListParams::default()).await;
-    let listed = listed.unwrap_or_default();
-    let mut members: Vec<(&SiteSpec, &Pod)> = Vec::new();
-    for site in &group.spec.sites {
-        let own = listed.iter().filter(|pod| is_mysql_pod(group, site, pod.labels()));
-        members.extend(own.map(|pod| (site, pod)));
-    }
-    if members.is_empty() {
-        return found;
-    }
-    let sets = match pods::list_stateful_sets(server, &group.key.namespace).await {
-        Ok(sets) => sets,
-        Err(error) => {
-            found.push(Finding::skipped(format!(
-                "the sites' StatefulSets ({})",
-                root_cause(&error)
-            )));
-            Vec::new()
-        }
-    };
-    for (site, pod) in members {
-        let mut own: Vec<Finding> = check_termination(group, pod).into_iter().collect();
-        let set = sets.iter().find(|set| set.owns_pod(&pod.name()));
-        let rolling = set.filter(|set| !set.updates_on_delete());
-        own.extend(rolling.map(|set| report_rolling_update(group, &set.name())));
-        if pod.has_readiness_probe("/available") {
-            own.extend(check_service(server, group, site).await);
-        }
-        found.extend(own.into_iter().map(|finding| finding.at_site(&site.name)));
-    }
+    let sites = pods::mysql_pods(server, group).await.unwrap_or_default();
+    let checks = (sites.iter()).flat_map(|(site, pods)| pods.iter().map(|pod| check_pod(server, group, site, pod)));
+    found.extend(join_all(checks).await.into_iter().flatten());
     found
+}
+
+async fn check_pod(server: &ApiServer, group: &Group, site: &SiteSpec, pod: &Pod) -> Vec<Finding> {
+    let mut found: Vec<Finding> = check_termination(group, pod).into_iter().collect();
+    match pods::find_stateful_set(server, &group.key.namespace, &pod.name()).await {
+        Ok(set) => {
+            let rolling = set.filter(|set| !set.updates_on_delete());
+            found.extend(rolling.map(|set| report_rolling_update(group, &set.name())));
+        }
+        Err(error) => found.push(Finding::skipped(format!(
+            "the site's StatefulSet ({})",
+            root_cause(&error)
+        ))),
+    }
+    if pod.has_readiness_probe("/available") {
+        found.extend(check_service(server, group, site).await);
+    }
+    found.into_iter().map(|finding| finding.at_site(&site.name)).collect()
 }
 
 fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
@@ -164,6 +154,8 @@ mod tests {
     async fn each_unsafe_setting_is_reported() {
         let mut group = Fixture::idle().group();
         group.spec.durability = Some(Durability::Async);
+        // The mock server ignores selectors, and would return the pod for every site.
+        group.spec.sites.truncate(1);
         let labels = json!({
             "app.kubernetes.io/name": "mysql", "app.kubernetes.io/instance": "orders", "shipstream.io/site": "iad",
         });

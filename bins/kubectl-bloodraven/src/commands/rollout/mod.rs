@@ -292,12 +292,14 @@ async fn complete_rollout(
 
 /// Whether all MySQL pods belong to the `mysql-group` chart, which installs the guard whenever a server starts.
 async fn is_from_chart(server: &ApiServer, members: &[Member]) -> bool {
-    // The answer only saves a step, so a failed request must not fail a completed rollout.
-    let sets = pods::list_stateful_sets(server, server.namespace())
-        .await
-        .unwrap_or_default();
-    let mut servers = members.iter().filter(|member| member.workload == Workload::Mysql);
-    servers.all(|member| sets.iter().any(|set| set.owns_pod(&member.pod) && set.is_from_chart()))
+    for member in members.iter().filter(|member| member.workload == Workload::Mysql) {
+        let set = pods::find_stateful_set(server, server.namespace(), &member.pod).await;
+        // The answer only saves a step, so a failed request must not fail a completed rollout.
+        if !set.is_ok_and(|set| set.is_some_and(|set| set.is_from_chart())) {
+            return false;
+        }
+    }
+    true
 }
 
 /// The owner is unique, because two rollouts with the same owner would share the claim.
