@@ -14,6 +14,7 @@ pub(super) const SCHEMA: &str = "shop";
 /// The space that a row takes with its index entries.
 const ROW_BYTES: u64 = 530;
 const ROWS_PER_INSERT: u64 = 1_000;
+const SORT_BYTES: u64 = 1 << 28;
 const COLUMNS: &str = "id BIGINT PRIMARY KEY, customer INT NOT NULL, reference CHAR(24) NOT NULL, \
     status ENUM('new', 'paid', 'shipped', 'returned') NOT NULL, total DECIMAL(10, 2) NOT NULL, created DATETIME NOT NULL, \
     email VARCHAR(80) NOT NULL, details VARCHAR(400) NOT NULL";
@@ -72,11 +73,7 @@ impl Orders {
                     "CREATE TABLE {table} LIKE {SCHEMA}.model; ALTER TABLE {table} DISCARD TABLESPACE"
                 ))
                 .await?;
-                tokio::fs::copy(
-                    self.template(rows)?,
-                    node.data_dir.join(table.replace('.', "/") + ".ibd"),
-                )
-                .await?;
+                tokio::fs::copy(self.template(rows)?, node.data_dir.join(file_name(&table))).await?;
                 root.query_drop(format!("ALTER TABLE {table} IMPORT TABLESPACE; ANALYZE TABLE {table}"))
                     .await?;
             }
@@ -98,6 +95,20 @@ impl Orders {
             .try_for_each(std::fs::remove_file)?)
     }
 
+    /// Takes the files back from a server that is about to be removed, which needs neither time nor space.
+    pub(super) async fn recover_templates(&mut self, lab: &Lab, site: &str) -> Result<()> {
+        let mut root = lab.mysql(site).await?;
+        let tables = BTreeMap::from_iter(self.tables().map(|(table, rows)| (rows, table)));
+        for (rows, table) in tables {
+            let template = self.directory.path().join(rows.to_string());
+            root.query_drop(format!("FLUSH TABLES {table} FOR EXPORT")).await?;
+            std::fs::hard_link(lab.site(site)?.data_dir.join(file_name(&table)), &template)?;
+            root.query_drop("UNLOCK TABLES").await?;
+            self.templates.insert(rows, template);
+        }
+        Ok(())
+    }
+
     /// Fails unless a server has all rows.
     pub(super) async fn check(&self, mut root: Conn) -> Result<()> {
         for (table, expected) in self.tables() {
@@ -114,8 +125,11 @@ impl Orders {
     async fn generate(&self, lab: &Lab, rows: u64) -> Result<PathBuf> {
         let node = lab.sites().first().context("the lab has no server")?;
         let mut root = open_unlogged(lab, &node.site).await?;
-        root.query_drop(format!("CREATE TABLE app.template ({COLUMNS}) ENCRYPTION = 'N'"))
-            .await?;
+        root.query_drop(format!(
+            "ALTER INSTANCE DISABLE INNODB REDO_LOG; SET innodb_ddl_buffer_size = {SORT_BYTES}; \
+             CREATE TABLE app.template ({COLUMNS}) ENCRYPTION = 'N'"
+        ))
+        .await?;
         for insert in 0..rows / ROWS_PER_INSERT {
             root.query_drop(format!(
                 "INSERT INTO app.template SELECT {VALUES} FROM (SELECT CAST(n AS SIGNED) + {insert} * {ROWS_PER_INSERT} AS id \
@@ -129,11 +143,17 @@ impl Orders {
         .await?;
         let template = self.directory.path().join(rows.to_string());
         tokio::fs::copy(node.data_dir.join("app/template.ibd"), &template).await?;
-        root.query_drop("UNLOCK TABLES; DROP TABLE app.template; SET GLOBAL super_read_only = ON")
-            .await?;
+        root.query_drop(
+            "UNLOCK TABLES; DROP TABLE app.template; ALTER INSTANCE ENABLE INNODB REDO_LOG; SET GLOBAL super_read_only = ON",
+        )
+        .await?;
         root.disconnect().await?;
         Ok(template)
     }
+}
+
+fn file_name(table: &str) -> String {
+    table.replace('.', "/") + ".ibd"
 }
 
 async fn open_unlogged(lab: &Lab, site: &str) -> Result<Conn> {

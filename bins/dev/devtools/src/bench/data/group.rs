@@ -54,6 +54,7 @@ impl Case<'_> {
         // It would begin another backup.
         stack.kill(Component::Backup).await?;
         self.orders.check(stack.lab().mysql(REMOTE).await?).await?;
+        self.orders.recover_templates(stack.lab(), REMOTE).await?;
         Ok(stack.down().await?)
     }
 

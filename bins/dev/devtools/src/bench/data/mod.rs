@@ -94,11 +94,11 @@ async fn measure(release: &Release, megabytes: u64, includes: impl Fn(DataPart) 
     if includes(DataPart::Seed) {
         Box::pin(case.measure_seed()).await?;
     }
-    if includes(DataPart::Encryption) {
-        Box::pin(case.measure_encryption()).await?;
-    }
     if includes(DataPart::Group) {
         Box::pin(case.measure_group()).await?;
+    }
+    if includes(DataPart::Encryption) {
+        Box::pin(case.measure_encryption()).await?;
     }
     Ok(Size {
         megabytes: case.orders.bytes / 1_000_000,
