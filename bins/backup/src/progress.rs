@@ -1,6 +1,7 @@
 //! The progress of an operation, which its steps update without waiting for the API server.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bloodraven_types::progress::Completion;
@@ -79,6 +80,39 @@ impl Progress {
     }
 }
 
+/// The work of several sessions, whose statements report nothing until they end.
+pub(crate) struct SharedWork {
+    pub(crate) total: u64,
+    earlier: u64,
+    sessions: u64,
+    begun: AtomicU64,
+    done: AtomicU64,
+}
+
+impl SharedWork {
+    /// `earlier` is the part of the `total` that is already done.
+    pub(crate) const fn new(earlier: u64, total: u64, sessions: usize) -> Self {
+        Self {
+            total,
+            earlier,
+            sessions: sessions as u64,
+            begun: AtomicU64::new(earlier),
+            done: AtomicU64::new(earlier),
+        }
+    }
+
+    pub(crate) fn begin(&self, work: u64) {
+        self.begun.fetch_add(work, Ordering::Relaxed);
+    }
+
+    /// The work of all sessions, if each has come as far as the one that has done `own`. An estimate never claims the end.
+    pub(crate) fn estimate(&self, own: u64) -> u64 {
+        let limit = self.begun.load(Ordering::Relaxed).min(self.total.saturating_sub(1));
+        let done = (self.earlier + own * self.sessions).min(limit);
+        self.done.fetch_max(done, Ordering::Relaxed).max(done)
+    }
+}
+
 /// Reports the bytes that pass through a reader or a writer.
 pub(crate) struct Metered<T> {
     inner: T,
@@ -140,6 +174,19 @@ mod tests {
             stalled = progress.stalled(Duration::from_secs(10)) => assert_eq!(stalled.message, "50% of it, about 50 s left"),
             () = work => panic!("the stall was not detected"),
         }
+    }
+
+    /// A session that is still reading a large table counts as having kept pace with the other one.
+    #[test]
+    fn an_unfinished_statement_counts_as_work() {
+        let work = SharedWork::new(0, 100, 2);
+        work.begin(50);
+        let estimates = [10, 20, 30, 40, 50].map(|own| {
+            work.begin(10);
+            work.estimate(own)
+        });
+        assert_eq!(estimates, [20, 40, 60, 80, 99]);
+        assert_eq!(work.estimate(5), 99);
     }
 
     /// A step with many warnings does not displace those of a later step, and the omission is stated.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, Result, ensure};
 use bloodraven_archive::TableSelector;
@@ -12,7 +12,7 @@ use bloodraven_types::text::{counted, listed};
 
 use super::{Scratch, keyring};
 use crate::config::BackupSection;
-use crate::progress::Progress;
+use crate::progress::{Progress, SharedWork};
 use crate::sql::{self, is_among};
 
 const MAX_SESSIONS: usize = 4;
@@ -167,25 +167,24 @@ async fn find_suspects<'a>(
     progress: &Progress,
 ) -> Result<Vec<&'a Check>> {
     let bytes = |count| checks.iter().take(count).map(|check| check.bytes).sum::<u64>();
-    let (done, total) = (
-        &AtomicU64::new(bytes(next.load(Ordering::Relaxed))),
-        bytes(checks.len()),
-    );
-    let (mut readers, whole) = (Vec::new(), &counted(checks.len(), "table"));
-    for _ in 0..std::thread::available_parallelism()
+    let sessions = std::thread::available_parallelism()
         .map_or(1, usize::from)
-        .min(MAX_SESSIONS)
-    {
+        .min(MAX_SESSIONS);
+    let work = &SharedWork::new(bytes(next.load(Ordering::Relaxed)), bytes(checks.len()), sessions);
+    let (mut readers, whole) = (Vec::new(), &counted(checks.len(), "table"));
+    for _ in 0..sessions {
         let mut session = scratch.connect().await?;
         readers.push(async move {
+            let mut own = 0;
             loop {
                 let index = next.fetch_add(1, Ordering::Relaxed);
                 let Some(check) = checks.get(index) else { break };
+                work.begin(check.bytes);
                 if read_table(&mut session, check).await.is_err() {
                     return Some(check);
                 }
-                let done = done.fetch_add(check.bytes, Ordering::Relaxed) + check.bytes;
-                progress.report_work(done, total, |completion| completion.describe(whole));
+                own += check.bytes;
+                progress.report_work(work.estimate(own), work.total, |completion| completion.describe(whole));
             }
             session.close().await;
             None
