@@ -277,6 +277,10 @@ impl Backend {
             return Ok(());
         };
         let mut views = self.shared.view.subscribe();
+        // Giving up on a server that is only slow would close the session, so these steps may take as long as a hold.
+        let options = &self.shared.options;
+        let (usual, patient) = (options.statement_timeout, options.hold_timeout);
+        self.set_statement_timeout(patient.max(usual));
         let steps = async {
             if let Some(link) = self.link.as_mut().filter(|_| self.state.needs_ping()) {
                 let permit = self.shared.saves.acquire().await;
@@ -293,9 +297,16 @@ impl Backend {
             outcome = steps => Some(outcome),
             () = superseded(&mut views, generation) => None,
         };
+        self.set_statement_timeout(usual);
         match outcome {
             Some(outcome @ (Ok(()) | Err(Error::NotRestored(_)))) => outcome,
             Some(Err(_)) | None => self.abandon(),
+        }
+    }
+
+    const fn set_statement_timeout(&mut self, limit: Duration) {
+        if let Some(link) = &mut self.link {
+            link.server.statement_timeout = limit;
         }
     }
 

@@ -159,3 +159,23 @@ async fn an_old_insert_id_is_not_returned() {
         "was lost",
     );
 }
+
+/// An idle session keeps its transaction if the server stalls for longer than the timeout of the proxy's own statements.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_server_does_not_cost_an_idle_session() {
+    const STATEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+    let fixture = Fixture::start("proxy-losses").await;
+    let proxy = fixture
+        .add_proxy(|options| options.statement_timeout = STATEMENT_TIMEOUT)
+        .await;
+    let mut client = Conn::new(fixture.options(&proxy)).await.unwrap();
+    run(&mut client, "BEGIN; INSERT INTO t (n) VALUES (1)").await;
+    // A second after an error, the proxy asks the server for the session's status.
+    client.query_drop("SELECT missing").await.unwrap_err();
+    let server = ProcessName::mysql(fixture.sites[0]);
+    fixture.lab.pause(&server).await.unwrap();
+    tokio::time::sleep(2 * STATEMENT_TIMEOUT).await;
+    fixture.lab.resume(&server).await.unwrap();
+    run(&mut client, "COMMIT").await;
+    assert_eq!(count(&fixture, 1).await, 1);
+}
