@@ -12,7 +12,7 @@ use bloodraven_prerequisites::{
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::query;
 use bloodraven_types::{Group, SiteName, kubectl};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 
 use super::args::Access;
 use super::client::{Client, Refusal, Target};
@@ -67,7 +67,14 @@ pub(crate) async fn connect_to_sites(
         routes,
     };
     sites.try_accounts(group, known).await?;
-    sites.refresh_facts(group, known).await?;
+    for (site, error) in sites.read_facts(group, known).await {
+        let fix = format!(
+            "use an administrator account that has all privileges on this server, and check that it is running ({})",
+            kubectl!(group.key.namespace, "get", "pods")
+        );
+        let finding = Finding::error(format!("cannot inspect the server: {error:#}"));
+        sites.unread.push(finding.at_site(&site).with_fix(fix));
+    }
     Ok(sites)
 }
 
@@ -110,29 +117,34 @@ pub(crate) fn target(site: &SiteSpec, route: &Route, login: &Credentials) -> Tar
 impl Sites {
     /// Reads the facts of every connected server again.
     pub(crate) async fn refresh_facts(&mut self, group: &Group, known: &KnownAccounts) -> anyhow::Result<()> {
+        let failure = self.read_facts(group, known).await.into_iter().next();
+        failure.map_or(Ok(()), |(site, error)| Err(error.context(format!("inspecting {site}"))))
+    }
+
+    /// Returns the sites whose facts could not be read.
+    async fn read_facts(&mut self, group: &Group, known: &KnownAccounts) -> Vec<(SiteName, anyhow::Error)> {
         let questions = fact_queries(&known.accounts);
-        let started = Instant::now();
+        let (started, mut failures) = (Instant::now(), Vec::new());
         self.facts.clear();
-        let inspections = self.client.sessions().map(async |(site, session)| {
-            let inspection = inspect(session, &questions, started).await;
-            anyhow::Ok((site.clone(), inspection.with_context(|| format!("inspecting {site}"))?))
-        });
-        for (site, inspection) in try_join_all(inspections).await? {
+        let inspections = (self.client.sessions())
+            .map(async |(site, session)| (site.clone(), inspect(session, &questions, started).await));
+        for (site, inspection) in join_all(inspections).await {
             match inspection {
-                Inspection::Unsupported(why) => {
+                Ok(Inspection::Unsupported(why)) => {
                     let fix = format!(
                         "upgrade the server, or point the site at another one: {}",
                         kubectl!(group.key.namespace, "edit", "mysqlfailovergroup", group.key.name)
                     );
                     self.unread.push(Finding::error(why).at_site(&site).with_fix(fix));
                 }
-                Inspection::Read { facts, clock } => {
+                Ok(Inspection::Read { facts, clock }) => {
                     self.clocks.extend(clock.map(|clock| (site.clone(), clock)));
                     self.facts.insert(site, *facts);
                 }
+                Err(error) => failures.push((site, error)),
             }
         }
-        Ok(())
+        failures
     }
 
     /// Logs in to each site with each account whose password is known, as the account's users would.

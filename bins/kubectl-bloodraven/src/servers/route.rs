@@ -149,11 +149,18 @@ pub(crate) fn check_addresses(group: &Group, access: &Access) -> anyhow::Result<
             );
         }
     }
-    for (index, (site, address)) in access.address.iter().enumerate() {
-        let mut before = access.address.iter().take(index);
-        if let Some((other, _)) = before.find(|(other, same)| same == address && other != site) {
+    let given = |site: &SiteSpec| access.address.iter().rfind(|(name, _)| name == site.name.as_str());
+    let address_of = |site: &SiteSpec| match given(site) {
+        Some((_, address)) => address.clone(),
+        None => format!("{}:{}", site.host, site.port),
+    };
+    for site in group.spec.sites.iter().filter(|site| given(site).is_some()) {
+        let (address, mut others) = (address_of(site), group.spec.sites.iter());
+        if let Some(other) = others.find(|other| other.name != site.name && address_of(other) == address) {
             bail!(
-                "--address gives {other} and {site} the same server, {address}; forward a separate port for each site"
+                "--address gives {} and {} the same server, {address}; forward a separate port for each site",
+                site.name,
+                other.name
             );
         }
     }
@@ -232,6 +239,29 @@ mod tests {
             format!("{}:{}", route.host, route.port)
         };
         assert_eq!([address("iad"), address("pdx")], ["127.0.0.1:3307", "127.0.0.2:3306"]);
+    }
+
+    /// An `--address` that leads to another site's server is refused, since its findings would call that server a copy.
+    #[test]
+    fn two_sites_never_share_an_address() {
+        let group = Fixture::idle().group();
+        let of_pdx = format!("iad={}:3306", group.spec.sites[1].host);
+        for (first, second) in [("iad=db:1", "pdx=db:1"), (of_pdx.as_str(), "ord=db:1")] {
+            let words = [
+                "kubectl-bloodraven",
+                "doctor",
+                "orders",
+                "--address",
+                first,
+                "--address",
+                second,
+            ];
+            let Verb::Doctor(options) = Arguments::parse_from(words).verb else {
+                panic!("another verb")
+            };
+            let error = check_addresses(&group, &options.access).unwrap_err().to_string();
+            assert!(error.contains("gives iad and pdx the same server"), "{error}");
+        }
     }
 
     /// A site with a pod is reached on loopback. If the pod cannot be found, the route stays direct and says why.

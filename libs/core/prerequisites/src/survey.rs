@@ -73,7 +73,13 @@ impl Survey<'_> {
                         names.join(" and ")
                     )
                 };
-                let fix = plugin!(self.group.key, "prepare", "--primary", "SITE");
+                let fix = match active.filter(|site| !self.servers.contains_key(*site)) {
+                    Some(site) => format!(
+                        "fix the access to {site}, the active site; then {}",
+                        plugin!(self.group.key, "doctor")
+                    ),
+                    None => plugin!(self.group.key, "prepare", "--primary", "SITE"),
+                };
                 Finding::error(detail).with_fix(fix)
             })
     }
@@ -93,6 +99,12 @@ impl View<'_> {
 
     pub(crate) fn has_lease(&self) -> bool {
         self.survey.group.spec.write_lease.enabled
+    }
+
+    /// A need with a `fix` that is right only if the primary is known. Otherwise that comes first.
+    pub(crate) fn manual_given_primary(&self, finding: Finding, fix: String) -> Need {
+        let first = self.survey.primary().err().and_then(|unknown| unknown.fix);
+        Need::manual(finding.with_fix(first.unwrap_or(fix)))
     }
 
     /// A need that `prepare` fixes with these steps.
@@ -146,10 +158,13 @@ impl View<'_> {
         });
         match source {
             Some(primary) => self.automatic(finding, step(primary, Action::RunLogged(statements))),
-            None => Need::manual(finding.with_fix(format!(
-                "stop the sidecar of {site}, which keeps its server read-only; run {}; then start the sidecar",
-                plugin!(self.survey.group.key, "prepare")
-            ))),
+            None => self.manual_given_primary(
+                finding,
+                format!(
+                    "stop the sidecar of {site}, which keeps its server read-only; run {}; then start the sidecar",
+                    plugin!(self.survey.group.key, "prepare")
+                ),
+            ),
         }
     }
 }

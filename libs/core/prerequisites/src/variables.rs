@@ -110,7 +110,7 @@ fn check_starts_read_only(view: &View<'_>, site: &SiteName, server: &Server) -> 
             "start the site's sidecar and the controllers, which make the primary writable after each restart; then {}",
             plugin!(view.survey.group.key, "prepare")
         );
-        return Some(Need::manual(finding.with_fix(fix)));
+        return Some(view.manual_given_primary(finding, fix));
     }
     let set = vec![Sql::new("SET PERSIST_ONLY super_read_only = ON")];
     Some(view.automatic(finding, vec![run(Stage::Boot, site, set)]))
