@@ -4,7 +4,7 @@ use bloodraven_group::durability;
 use bloodraven_prerequisites::Finding;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, kubectl, plugin};
-use futures::future::join_all;
+use futures::future::try_join_all;
 use kube::ResourceExt as _;
 use serde_json::Value;
 
@@ -21,27 +21,28 @@ pub(crate) async fn check_restarts(server: &ApiServer, group: &Group) -> Vec<Fin
     let mut found: Vec<Finding> = check_acknowledgers(group).into_iter().collect();
     // `doctor` already reports pods that it cannot list.
     let sites = pods::mysql_pods(server, group).await.unwrap_or_default();
-    let checks = (sites.iter()).flat_map(|(site, pods)| pods.iter().map(|pod| check_pod(server, group, site, pod)));
-    found.extend(join_all(checks).await.into_iter().flatten());
-    found
-}
-
-async fn check_pod(server: &ApiServer, group: &Group, site: &SiteSpec, pod: &Pod) -> Vec<Finding> {
-    let mut found: Vec<Finding> = check_termination(group, pod).into_iter().collect();
-    match pods::find_stateful_set(server, &group.key.namespace, &pod.name()).await {
-        Ok(set) => {
-            let rolling = set.filter(|set| !set.updates_on_delete());
-            found.extend(rolling.map(|set| report_rolling_update(group, &set.name())));
-        }
-        Err(error) => found.push(Finding::skipped(format!(
-            "the site's StatefulSet ({})",
+    let members = Vec::from_iter((sites.iter()).flat_map(|(site, pods)| pods.iter().map(move |pod| (*site, pod))));
+    let sets = members
+        .iter()
+        .map(async |(_, pod)| pods::find_stateful_set(server, &group.key.namespace, &pod.name()).await);
+    let sets = try_join_all(sets).await.unwrap_or_else(|error| {
+        found.push(Finding::skipped(format!(
+            "the sites' StatefulSets ({})",
             root_cause(&error)
-        ))),
+        )));
+        Vec::new()
+    });
+    for (index, (site, pod)) in members.into_iter().enumerate() {
+        let mut own: Vec<Finding> = check_termination(group, pod).into_iter().collect();
+        let set = sets.get(index).and_then(Option::as_ref);
+        let rolling = set.filter(|set| !set.updates_on_delete());
+        own.extend(rolling.map(|set| report_rolling_update(group, &set.name())));
+        if pod.has_readiness_probe("/available") {
+            own.extend(check_service(server, group, site).await);
+        }
+        found.extend(own.into_iter().map(|finding| finding.at_site(&site.name)));
     }
-    if pod.has_readiness_probe("/available") {
-        found.extend(check_service(server, group, site).await);
-    }
-    found.into_iter().map(|finding| finding.at_site(&site.name)).collect()
+    found
 }
 
 fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
