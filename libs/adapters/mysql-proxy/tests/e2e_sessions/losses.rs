@@ -174,6 +174,7 @@ async fn a_slow_server_does_not_cost_an_idle_session() {
     client.query_drop("SELECT missing").await.unwrap_err();
     let server = ProcessName::mysql(fixture.sites[0]);
     fixture.lab.pause(&server).await.unwrap();
+    // This is the length of the stall. A proxy that waits correctly does nothing that the test could await.
     tokio::time::sleep(2 * STATEMENT_TIMEOUT).await;
     fixture.lab.resume(&server).await.unwrap();
     run(&mut client, "COMMIT").await;

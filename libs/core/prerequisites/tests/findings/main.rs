@@ -9,6 +9,7 @@ mod commands;
 mod group;
 mod guards;
 mod hardening;
+mod primary;
 mod servers;
 mod tls;
 mod world;
