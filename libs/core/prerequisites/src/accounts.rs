@@ -394,7 +394,8 @@ fn account_problems(
     found.extend(
         password_problem(view, site, server, login, account).map(|(detail, statement)| {
             if login.has_password {
-                change(Finding::error(detail), vec![statement])
+                let (finding, how) = (Finding::error(detail), password_propagation(view, login, account));
+                view.needs_table_write(finding.at_site(site), site, Stage::Tables, vec![statement], how)
             } else {
                 missing_password_need(view, Finding::error(detail).at_site(site), login.role)
             }
@@ -506,6 +507,17 @@ fn password_problem(
     // Retain the current password, so that clients that still use it can log in.
     let detail = format!("the password of {shown} differs from the one provided: {refusal}");
     Some((detail, set_password("BY", " RETAIN CURRENT PASSWORD")))
+}
+
+/// Setting a password that the primary already accepts would replace its other one, which clients use during a rotation.
+fn password_propagation(view: &View<'_>, login: &AccountSpec, account: &Account) -> Propagation {
+    let primary = (view.primary.clone()).filter(|site| !view.survey.refused.contains_key(&(site.clone(), login.role)));
+    let is_rotating =
+        |other: &Account| other.user == account.user && other.host == account.host && other.has_second_password;
+    match primary.and_then(|site| view.survey.servers.get(&site)) {
+        Some(server) if server.accounts.iter().any(is_rotating) => Propagation::Never,
+        Some(_) | None => Propagation::ByReplication,
+    }
 }
 
 /// Whether the denied login was checked against this account. The error names the client host, and MySQL uses the

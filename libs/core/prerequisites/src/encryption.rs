@@ -39,8 +39,9 @@ pub(crate) fn find_needs(site: &SiteName, server: &Server) -> Vec<Need> {
             "some tables are encrypted, but not {}",
             format_name_list(&server.unencrypted)
         );
-        let fix = "once every site has a keyring, run on the primary: ALTER TABLE … ENGINE=InnoDB ENCRYPTION='Y', or for mysql and \
-                   other general tablespaces, ALTER TABLESPACE … ENCRYPTION='Y'";
+        // The obvious statement blocks all writes to the table.
+        let fix = "see k8s/docs/2-set-up/encryption.md#encrypt-the-existing-tables; for mysql and other general tablespaces, \
+                   run on the primary once every site has a keyring: ALTER TABLESPACE … ENCRYPTION='Y'";
         findings.push(Finding::note(detail).with_fix(fix));
     }
     let at_site = |finding: Finding| Need::manual(finding.at_site(site));

@@ -86,6 +86,8 @@ pub struct Account {
     pub has_kill_role: bool,
     /// Whether its sessions begin with an active role.
     pub has_default_role: bool,
+    /// Whether it has a secondary password.
+    pub has_second_password: bool,
     /// Its privileges by schema; `*` for global privileges.
     pub granted: BTreeMap<String, BTreeSet<String>>,
 }
@@ -157,6 +159,7 @@ pub fn fact_queries(accounts: &[AccountSpec]) -> String {
              COALESCE(password_lifetime, @@GLOBAL.default_password_lifetime) AS lifetime, ssl_type AS ssl_type, \
              EXISTS (SELECT 1 FROM mysql.role_edges WHERE from_user = '{KILL_ROLE}' AND to_user = user AND to_host = host) AS kill_role, \
              (user, host) IN (SELECT user, host FROM mysql.default_roles) AS default_role, \
+             JSON_CONTAINS_PATH(user_attributes, 'one', '$.additional_password') AS second_password, \
              user_attributes->>'$.metadata.{GROUP_MARK_ATTRIBUTE}' AS mark \
              FROM mysql.user HAVING user IN ({names}) OR mark IS NOT NULL ORDER BY user, host"
         ),
@@ -316,6 +319,7 @@ fn parse_account(row: &Row, grants: &[Row]) -> Account {
         is_marked: row.get("mark").is_some_and(Option::is_some),
         has_kill_role: column_text(row, "kill_role") == "1",
         has_default_role: column_text(row, "default_role") == "1",
+        has_second_password: column_text(row, "second_password") == "1",
         granted,
         user,
         host,

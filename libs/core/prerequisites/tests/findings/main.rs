@@ -9,6 +9,7 @@ mod commands;
 mod group;
 mod guards;
 mod hardening;
+mod passwords;
 mod primary;
 mod servers;
 mod tls;
