@@ -12,7 +12,7 @@ use bloodraven_prerequisites::{
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::query;
 use bloodraven_types::{Group, SiteName, kubectl};
-use futures::future::{join_all, try_join_all};
+use futures::future::{OptionFuture, join_all, try_join_all};
 
 use super::args::Access;
 use super::client::{Client, Refusal, Target};
@@ -24,6 +24,8 @@ use crate::cluster::api::ApiServer;
 pub(crate) const ACCESS_DENIED: u16 = 1045;
 /// The timeout for connecting and authenticating.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between two checks that a server under inspection still responds.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The connections to the servers, and the facts read from them.
 pub(crate) struct Sites {
@@ -39,6 +41,8 @@ pub(crate) struct Sites {
     pub(crate) unread: Vec<Finding>,
     /// The route to each site, which keeps its forwarded port open.
     routes: BTreeMap<SiteName, Route>,
+    /// The administrator's login at each site.
+    targets: Vec<Target>,
 }
 
 /// Connects to each site and reads its facts.
@@ -65,6 +69,7 @@ pub(crate) async fn connect_to_sites(
         clocks: BTreeMap::new(),
         unread,
         routes,
+        targets,
     };
     sites.try_accounts(group, known).await?;
     for (site, error) in sites.read_facts(group, known).await {
@@ -126,8 +131,14 @@ impl Sites {
         let questions = fact_queries(&known.accounts);
         let (started, mut failures) = (Instant::now(), Vec::new());
         self.facts.clear();
-        let inspections = (self.client.sessions())
-            .map(async |(site, session)| (site.clone(), inspect(session, &questions, started).await));
+        let inspections = self.client.sessions().map(async |(site, session)| {
+            let target = self.targets.iter().find(|target| target.address.site == *site);
+            let inspection = tokio::select! {
+                inspection = inspect(session, &questions, started) => inspection,
+                Some(error) = OptionFuture::from(target.map(wait_until_unreachable)) => Err(error.into()),
+            };
+            (site.clone(), inspection)
+        });
         for (site, inspection) in join_all(inspections).await {
             match inspection {
                 Ok(Inspection::Unsupported(why)) => {
@@ -183,6 +194,18 @@ async fn inspect(session: &mut Session, questions: &str, started: Instant) -> an
     let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);
     let clock = value(&clock, "clock").and_then(|text| Some(text.parse::<i64>().ok()?.saturating_sub(elapsed)));
     Ok(Inspection::Read { facts, clock })
+}
+
+/// Returns once the server ignores a login. A timeout for the inspection would also fail a server with many tables.
+async fn wait_until_unreachable(target: &Target) -> AdministratorError {
+    loop {
+        tokio::time::sleep(LIVENESS_INTERVAL).await;
+        match target.connect().await {
+            Ok(session) => session.close().await,
+            Err(AdministratorError::Refused { .. }) => {}
+            Err(error @ AdministratorError::Unreachable(_)) => return error,
+        }
+    }
 }
 
 /// Tries one account at a time, because the server may have few connections left.

@@ -244,3 +244,33 @@ async fn wait_for_clean_doctor(stack: &Stack, doctor: &[&str]) -> TestResult {
     })
     .await
 }
+
+/// `doctor` reports a server that freezes during its inspection, instead of waiting for it.
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_a_server_that_freezes() -> TestResult {
+    // The first lock keeps the guard from fencing the server.
+    const LOCK: &str = "DO GET_LOCK('bloodraven.lease', 10); SET GLOBAL super_read_only = OFF; \
+                        LOCK TABLES mysql.default_roles WRITE";
+    const WAITING: &str =
+        "SELECT 1 FROM information_schema.processlist WHERE user = 'admin' AND state LIKE '%metadata lock'";
+    let mut options = StackOptions::for_test("frozen-doctor");
+    options.lab.performance_schema = true;
+    let stack = Stack::provision(options).await?;
+    stack.add_administrator().await?;
+    let mut root = stack.lab().mysql("pdx").await?;
+    root.query_drop(LOCK).await?;
+    let freeze = async {
+        let is_waiting = async || Ok(root.query_first::<u8, _>(WAITING).await?);
+        eventually("the inspection", SETTLE_TIMEOUT, is_waiting).await?;
+        Ok(stack.lab().pause(&mysqld("pdx")).await?)
+    };
+    let [user, password] = stack.administrator();
+    let arguments = ["doctor", "orders", &user, &password];
+    let doctor = async { tokio::time::timeout(SETTLE_TIMEOUT * 2, plugin(&stack, &arguments)).await? };
+    let ((code, output), ()) = tokio::try_join!(doctor, freeze)?;
+    assert_eq!(code, Some(1), "{output}");
+    let unread = "cannot inspect the server: the server does not respond";
+    assert_eq!(output.matches(unread).count(), 1, "{output}");
+    stack.lab().resume(&mysqld("pdx")).await?;
+    Ok(stack.down().await?)
+}
