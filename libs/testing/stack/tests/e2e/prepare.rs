@@ -268,7 +268,7 @@ async fn doctor_reports_a_server_that_freezes() -> TestResult {
     let arguments = ["doctor", "orders", &user, &password];
     let doctor = async { tokio::time::timeout(SETTLE_TIMEOUT * 2, plugin(&stack, &arguments)).await? };
     let ((code, output), ()) = tokio::try_join!(doctor, freeze)?;
-    assert_eq!(code, Some(1), "{output}");
+    assert_eq!(code, Some(2), "{output}");
     let unread = "cannot inspect the server: the server does not respond";
     assert_eq!(output.matches(unread).count(), 1, "{output}");
     stack.lab().resume(&mysqld("pdx")).await?;
