@@ -56,18 +56,13 @@ impl Dispatcher<'_> {
             sleep(INTERVAL / 20).await;
         }
         self.tasks.retain(|_, task| !task.is_finished());
-        // A worker removes its files after it has recorded its result. Until then, the next one would find the volume full.
-        let is_cleaning = self.tasks.keys().any(|&kind| running_operation(&group, kind).is_none());
         let mut outcome = Ok(());
         for &kind in OperationKind::ALL {
             // A dry run needs no scratch server.
             if let Some(jobs) = self.jobs.as_mut().filter(|_| kind != OperationKind::DryRun) {
                 // A Job of one kind must not hold up a restore.
                 outcome = outcome.and(jobs.reconcile(self.clients, &group, kind).await);
-            } else if let Some(operation) = running_operation(&group, kind)
-                // A group without a writer does not wait for a removal, which may hang.
-                && (!is_cleaning || worker::must_resume(&group, kind))
-            {
+            } else if let Some(operation) = running_operation(&group, kind) {
                 self.tasks.entry(kind).or_insert_with(|| {
                     let work = Box::pin(worker::run(self.clients.clone(), kind, fingerprint(&group, operation)));
                     AbortOnDropHandle::new(tokio::spawn(async move {

@@ -35,7 +35,7 @@ pub(crate) async fn rebuild(
     launcher.check_program().await?;
     progress.begin("Downloading", format!("downloading backup {}", backup.id));
     keyring::recreate_with(config, directory).await?;
-    disk::require_space(directory, backup.bytes, 0)?;
+    disk::wait_for_space(directory, backup.bytes).await?;
     let (copy, meter, bytes) = (launcher.clone(), progress.clone(), backup.bytes);
     let download = bucket.download_backup(&backup.id, move |file| {
         keyring::unpack(Metered::new(file, meter, bytes), &copy.data, copy.keyring.as_ref())

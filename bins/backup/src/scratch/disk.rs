@@ -10,6 +10,8 @@ use tokio::time::sleep;
 const RESERVE_BYTES: u64 = 16 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REMOVAL_ATTEMPTS: usize = 10;
+/// A removal has ended if the free space has not grown for this many polls.
+const IDLE_POLLS: usize = 20;
 
 pub(crate) async fn remove(directory: &Path) -> Result<()> {
     let mut attempts = 1..REMOVAL_ATTEMPTS;
@@ -36,12 +38,42 @@ pub(crate) async fn recreate(directory: &Path) -> Result<()> {
     created.with_context(|| format!("cannot create {}", directory.display()))
 }
 
-/// Fails unless the file system has room for `bytes`, besides this share of its size.
-pub(crate) fn require_space(directory: &Path, bytes: u64, keep_free_percent: u8) -> Result<()> {
+/// Fails unless the file system has room for `bytes`, once its free space has stopped growing.
+///
+/// An operation has its result before its files are removed, and their space is free only when its server has exited.
+pub(crate) async fn wait_for_space(directory: &Path, bytes: u64) -> Result<()> {
+    let read_free = || read_volume(directory).map(|[free, _]| free);
+    wait_while_growing(u128::from(bytes + RESERVE_BYTES), read_free).await?;
+    require_space(directory, bytes, 0)
+}
+
+async fn wait_while_growing(needed: u128, read_free: impl Fn() -> Result<u128>) -> Result<()> {
+    let (mut most, mut idle_polls) = (0, 0);
+    loop {
+        let free = read_free()?;
+        // Other programs free a little space all the time.
+        if free > most + u128::from(RESERVE_BYTES) {
+            (most, idle_polls) = (free, 0);
+        }
+        if free >= needed || idle_polls == IDLE_POLLS {
+            return Ok(());
+        }
+        idle_polls += 1;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The free and the total bytes of the directory's file system.
+fn read_volume(directory: &Path) -> Result<[u128; 2]> {
     let volume =
         nix::sys::statvfs::statvfs(directory).with_context(|| format!("cannot read {}", directory.display()))?;
-    let [free, size] = [volume.blocks_available(), volume.blocks()]
-        .map(|blocks| u128::from(blocks) * u128::from(volume.fragment_size()));
+    Ok([volume.blocks_available(), volume.blocks()]
+        .map(|blocks| u128::from(blocks) * u128::from(volume.fragment_size())))
+}
+
+/// Fails unless the file system has room for `bytes`, besides this share of its size.
+fn require_space(directory: &Path, bytes: u64, keep_free_percent: u8) -> Result<()> {
+    let [free, size] = read_volume(directory)?;
     let needed = u128::from(bytes + RESERVE_BYTES) + size * u128::from(keep_free_percent) / 100;
     let fix = match keep_free_percent {
         0 => "enlarge the work volume".to_owned(),
@@ -90,6 +122,18 @@ pub(crate) fn size(directory: &Path) -> std::io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The wait lasts as long as a slow removal, until there is room, and ends ten seconds after the space stops growing.
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_space_follows_a_removal() {
+        for (needed_gib, expected_seconds) in [(1, 0), (21, 100), (40, 160)] {
+            let start = tokio::time::Instant::now();
+            // One of 30 files is removed every 5 s.
+            let read_free = || Ok(u128::from(1 + (start.elapsed().as_secs() / 5).min(30)) << 30);
+            wait_while_growing(needed_gib << 30, read_free).await.unwrap();
+            assert_eq!(start.elapsed().as_secs(), expected_seconds);
+        }
+    }
 
     /// Work stops when less than the reserved share is free, although the disk is not full.
     #[tokio::test(start_paused = true)]
