@@ -96,10 +96,11 @@ impl Copier<'_> {
             query::refusal(session, SORT_ON_VOLUME).await?;
             query::refusal(session, SORT_BUFFER).await?;
         }
-        let loads = self.prepare(tables).await?;
+        let (start, buffer) = (self.start, Semaphore::new(BUFFER_BYTES as usize));
+        let meter = Meter::new("preparing", counted(tables.len(), "table"), tables.len() as u64);
+        let loads = meter.show_during(start, self.prepare(tables, &meter)).await?;
         let cost = |load: &Load<'_>| load.estimated_rows * (WRITE_COST + 1) + TABLE_COST;
         let meter = Meter::new("copying", counted(loads.len(), "table"), loads.iter().map(cost).sum());
-        let (start, buffer) = (self.start, Semaphore::new(BUFFER_BYTES as usize));
         meter
             .show_during(start, Box::pin(self.fill(&loads, &buffer, &meter)))
             .await?;
@@ -116,7 +117,7 @@ impl Copier<'_> {
     }
 
     /// Drops the indexes of the large tables. Those come first, so that their indexes are built while the others are written.
-    async fn prepare<'a>(&mut self, tables: &[&'a Object]) -> Result<Vec<Load<'a>>> {
+    async fn prepare<'a>(&mut self, tables: &[&'a Object], meter: &Meter) -> Result<Vec<Load<'a>>> {
         let estimate = |row: &Row| Some((Table::from_row(row).ok()?, row.get::<u64>("estimate").ok()?));
         // A managed service may hide the statistics, on which only the speed depends.
         let estimates = query::rows(self.source, ROW_ESTIMATES).await.unwrap_or_default();
@@ -143,6 +144,7 @@ impl Copier<'_> {
                 turn: Arc::default(),
                 checksum: OnceLock::new(),
             });
+            meter.advance(1);
         }
         loads.sort_by_key(|load| std::cmp::Reverse(load.estimated_rows));
         Ok(loads)
