@@ -1,5 +1,7 @@
 //! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
 
+mod passwords;
+
 use bloodraven_health::fitness::rules::has_writing_init_connect;
 use bloodraven_reconcile::binary_logs;
 use bloodraven_types::sql::{GTID_TAG_PRIVILEGE, KILL_ROLE, PURGE_PRIVILEGES, SESSION_ROLE, quoted};
@@ -391,16 +393,7 @@ fn account_problems(
         let detail = format!("the password of {shown} has an expiry date, after which every login is denied");
         found.push(change(Finding::warning(detail), alter("PASSWORD EXPIRE NEVER")));
     }
-    found.extend(
-        password_problem(view, site, server, login, account).map(|(detail, statement)| {
-            if login.has_password {
-                let (finding, how) = (Finding::error(detail), password_propagation(view, login, account));
-                view.needs_table_write(finding.at_site(site), site, Stage::Tables, vec![statement], how)
-            } else {
-                missing_password_need(view, Finding::error(detail).at_site(site), login.role)
-            }
-        }),
-    );
+    found.extend(passwords::find_need(view, site, server, login, account));
     found
 }
 
@@ -467,75 +460,6 @@ pub(crate) fn requires_certificate(login: &AccountSpec, server: &Server) -> bool
         .iter()
         .filter(|account| login.is_served_by(account, server));
     usable.clone().next().is_some() && usable.all(|account| account.needs_certificate)
-}
-
-/// Finds a problem that only setting the password fixes: an authentication plugin that is not loaded, or an expired or
-/// different password.
-fn password_problem(
-    view: &View<'_>,
-    site: &SiteName,
-    server: &Server,
-    login: &AccountSpec,
-    account: &Account,
-) -> Option<(String, Sql)> {
-    let shown = name(&account.user, &account.host);
-    let set_password = |how: &str, end: &str| {
-        Sql::new(format!("ALTER USER {shown} IDENTIFIED {how} "))
-            .password(login.role)
-            .then(end)
-    };
-    if !server.plugins.contains(&account.plugin) {
-        let detail = format!(
-            "{shown} uses the authentication plugin {}, which is not loaded",
-            account.plugin
-        );
-        return Some((
-            detail,
-            set_password("WITH caching_sha2_password BY", " PASSWORD EXPIRE NEVER"),
-        ));
-    }
-    if account.expired {
-        return Some((
-            format!("the password of {shown} has expired"),
-            set_password("BY", " PASSWORD EXPIRE NEVER"),
-        ));
-    }
-    let refusal = view.survey.refused.get(&(site.clone(), login.role))?;
-    if !was_tried(server, account, refusal) || account.needs_certificate || account.locked {
-        return None;
-    }
-    // Retain the current password, so that clients that still use it can log in.
-    let detail = format!("the password of {shown} differs from the one provided: {refusal}");
-    Some((detail, set_password("BY", " RETAIN CURRENT PASSWORD")))
-}
-
-/// Setting a password that the primary already accepts would replace its other one, which clients use during a rotation.
-fn password_propagation(view: &View<'_>, login: &AccountSpec, account: &Account) -> Propagation {
-    let primary = (view.primary.clone()).filter(|site| !view.survey.refused.contains_key(&(site.clone(), login.role)));
-    let is_rotating =
-        |other: &Account| other.user == account.user && other.host == account.host && other.has_second_password;
-    match primary.and_then(|site| view.survey.servers.get(&site)) {
-        Some(server) if server.accounts.iter().any(is_rotating) => Propagation::Never,
-        Some(_) | None => Propagation::ByReplication,
-    }
-}
-
-/// Whether the denied login was checked against this account. The error names the client host, and MySQL uses the
-/// account that matches it most specifically. The loopback accounts count as one, because they share a password and
-/// `prepare` may connect differently than the sidecar.
-fn was_tried(server: &Server, account: &Account, refusal: &str) -> bool {
-    let named = refusal.split_once(&format!("'{}'@'", account.user));
-    let Some((from, _)) = named.and_then(|(_, rest)| rest.split_once('\'')) else {
-        return account.host == "%";
-    };
-    let allows_login = |host: &str| is_like(host, from) || from == "localhost" && is_loopback(host);
-    let closest = server
-        .accounts
-        .iter()
-        .filter(|other| other.user == account.user && allows_login(&other.host))
-        .max_by_key(|other| other.host.find(['%', '_']).unwrap_or(usize::MAX));
-    closest
-        .is_some_and(|closest| closest.host == account.host || is_loopback(&closest.host) && is_loopback(&account.host))
 }
 
 /// Whether an account's host pattern, which may contain `LIKE` wildcards, matches `host`.

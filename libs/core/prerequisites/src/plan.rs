@@ -107,7 +107,11 @@ pub fn steps(needs: &[Need]) -> Vec<Step> {
     let mut all: Vec<Step> = Vec::new();
     let mut wanted: Vec<&Step> = needs.iter().flat_map(|need| &need.steps).collect();
     wanted.sort_by(|one, other| (one.stage, &one.site).cmp(&(other.stage, &other.site)));
-    for step in wanted {
+    for (index, step) in wanted.iter().enumerate() {
+        // Several replicas can need the same statement on the primary, and setting a password twice removes the older one.
+        if wanted.iter().take(index).any(|earlier| earlier == step) {
+            continue;
+        }
         let last = all
             .last_mut()
             .filter(|last| last.stage == step.stage && last.site == step.site);
@@ -119,7 +123,7 @@ pub fn steps(needs: &[Need]) -> Vec<Step> {
                 before.extend(more);
             }
             (Some(before), act) if before == act => {}
-            (_, _) => all.push(step.clone()),
+            (_, _) => all.push((*step).clone()),
         }
     }
     all

@@ -116,6 +116,16 @@ impl View<'_> {
         }
     }
 
+    /// The primary, if it is writable and this server replicates from it.
+    pub(crate) fn writable_source(&self, server: &Server) -> Option<&SiteName> {
+        let primary = self.primary.as_ref()?;
+        let source = self.survey.servers.get(primary).filter(|source| !source.is_fenced())?;
+        let (uuid, mut channels) = (source.variable("server_uuid"), server.settings.channels.iter());
+        channels
+            .any(|channel| channel.runs && channel.source_uuid == uuid)
+            .then_some(primary)
+    }
+
     /// A need whose statements write to a server's tables. If that is not possible now, the finding says what to do
     /// first.
     ///
@@ -146,17 +156,10 @@ impl View<'_> {
         if !server.has_sidecar {
             return self.automatic(finding, step(site, Action::RunUnfenced(statements)));
         }
-        let source = self.primary.as_ref().and_then(|primary| {
-            let source = self.survey.servers.get(primary).filter(|source| !source.is_fenced())?;
-            let uuid = source.variable("server_uuid");
-            let follows = server
-                .settings
-                .channels
-                .iter()
-                .any(|channel| channel.runs && channel.source_uuid == uuid);
-            (how == Propagation::ByReplication && follows).then_some(primary)
-        });
-        match source {
+        match self
+            .writable_source(server)
+            .filter(|_| how == Propagation::ByReplication)
+        {
             Some(primary) => self.automatic(finding, step(primary, Action::RunLogged(statements))),
             None => self.manual_given_primary(
                 finding,
