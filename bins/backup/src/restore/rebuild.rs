@@ -33,9 +33,10 @@ pub(crate) async fn rebuild(
         launcher(config, plan, directory)?.for_replay(config, &plan.backup.plugins)?,
     );
     launcher.check_program().await?;
-    progress.begin("Downloading", format!("downloading backup {}", backup.id));
+    progress.report("waiting for free space".to_owned());
     keyring::recreate_with(config, directory).await?;
-    disk::wait_for_space(directory, backup.bytes).await?;
+    disk::wait_for_space(directory, backup.bytes, config.keep_free_percent).await?;
+    progress.begin("Downloading", format!("downloading backup {}", backup.id));
     let (copy, meter, bytes) = (launcher.clone(), progress.clone(), backup.bytes);
     let download = bucket.download_backup(&backup.id, move |file| {
         keyring::unpack(Metered::new(file, meter, bytes), &copy.data, copy.keyring.as_ref())

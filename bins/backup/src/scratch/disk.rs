@@ -8,6 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::time::sleep;
 
 const RESERVE_BYTES: u64 = 16 << 20;
+/// For the scratch server's redo log and temporary files.
+const SERVER_BYTES: u64 = 1 << 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REMOVAL_ATTEMPTS: usize = 10;
 /// A removal has ended if the free space has not grown for this many polls.
@@ -38,13 +40,18 @@ pub(crate) async fn recreate(directory: &Path) -> Result<()> {
     created.with_context(|| format!("cannot create {}", directory.display()))
 }
 
-/// Fails unless the file system has room for `bytes`, once its free space has stopped growing.
+/// Waits for room for `bytes` of data and their server, as long as the free space grows. Fails if not even the data fits.
 ///
 /// An operation has its result before its files are removed, and their space is free only when its server has exited.
-pub(crate) async fn wait_for_space(directory: &Path, bytes: u64) -> Result<()> {
+pub(crate) async fn wait_for_space(directory: &Path, bytes: u64, keep_free_percent: u8) -> Result<()> {
+    let [_, size] = read_volume(directory)?;
     let read_free = || read_volume(directory).map(|[free, _]| free);
-    wait_while_growing(u128::from(bytes + RESERVE_BYTES), read_free).await?;
+    wait_while_growing(needed_bytes(bytes + SERVER_BYTES, size, keep_free_percent), read_free).await?;
     require_space(directory, bytes, 0)
+}
+
+fn needed_bytes(bytes: u64, volume_size: u128, keep_free_percent: u8) -> u128 {
+    u128::from(bytes + RESERVE_BYTES) + volume_size * u128::from(keep_free_percent) / 100
 }
 
 async fn wait_while_growing(needed: u128, read_free: impl Fn() -> Result<u128>) -> Result<()> {
@@ -74,7 +81,7 @@ fn read_volume(directory: &Path) -> Result<[u128; 2]> {
 /// Fails unless the file system has room for `bytes`, besides this share of its size.
 fn require_space(directory: &Path, bytes: u64, keep_free_percent: u8) -> Result<()> {
     let [free, size] = read_volume(directory)?;
-    let needed = u128::from(bytes + RESERVE_BYTES) + size * u128::from(keep_free_percent) / 100;
+    let needed = needed_bytes(bytes, size, keep_free_percent);
     let fix = match keep_free_percent {
         0 => "enlarge the work volume".to_owned(),
         percent => format!(
