@@ -74,7 +74,7 @@ pub(crate) async fn connect_to_sites(
     sites.try_accounts(group, known).await?;
     for (site, error) in sites.read_facts(group, known).await {
         let fix = format!(
-            "use an administrator account that has all privileges on this server, and check that it is running ({})",
+            "check that the server is running ({}), that no session locks its system tables, and that your account has all privileges",
             kubectl!(group.key.namespace, "get", "pods")
         );
         let finding = Finding::error(format!("cannot inspect the server: {error:#}"));
