@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use bloodraven_stack::lab::Account;
+use bloodraven_stack::lab::{Account, MysqlAccount};
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::Outcome;
 use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, OptsBuilder};
 use serde_json::json;
 
 use crate::shared_cluster::{apply_accounts, apply_group_secret};
@@ -272,5 +273,32 @@ async fn doctor_reports_a_server_that_freezes() -> TestResult {
     let unread = "cannot inspect the server: the server does not respond";
     assert_eq!(output.matches(unread).count(), 1, "{output}");
     stack.lab().resume(&mysqld("pdx")).await?;
+    Ok(stack.down().await?)
+}
+
+/// With a mistyped password, even twice, `prepare` leaves the one that the controllers use on every site.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistyped_password_locks_nobody_out() -> TestResult {
+    let mut options = StackOptions::for_test("mistyped");
+    options.lab.performance_schema = true;
+    let stack = Stack::provision(options).await?;
+    stack.add_administrator().await?;
+    stack.start_components().await?;
+    stack.wait_until_settled().await?;
+    let ([user, password], file) = (stack.administrator(), stack.dir().join("password"));
+    let account = format!("--account-file=controllers={}", file.display());
+    let prepare = ["prepare", "orders", "--watch=1s", "--yes", &user, &password, &account];
+    for (mistyped, expected) in [("first", "RETAIN CURRENT PASSWORD"), ("second", "has two passwords")] {
+        std::fs::write(&file, mistyped)?;
+        let (_, output) = plugin(&stack, &prepare).await?;
+        assert!(output.contains(expected), "{output}");
+        for site in ["iad", "pdx", "ord"] {
+            catch_up(&stack, site, "iad").await?;
+            let used = stack.lab().mysql_opts(site, MysqlAccount::Bloodraven)?;
+            Conn::new(used.clone()).await?.disconnect().await?;
+            let added = OptsBuilder::from_opts(used).pass(Some("first"));
+            Conn::new(added).await?.disconnect().await?;
+        }
+    }
     Ok(stack.down().await?)
 }
