@@ -122,7 +122,6 @@ pub fn steps(needs: &[Need]) -> Vec<Step> {
                 let more: Vec<Sql> = more.iter().filter(|sql| !before.contains(sql)).cloned().collect();
                 before.extend(more);
             }
-            (Some(before), act) if before == act => {}
             (_, _) => all.push((*step).clone()),
         }
     }
