@@ -19,7 +19,7 @@ use crate::archiver;
 use crate::clients::Clients;
 use crate::progress::Metered;
 use crate::scratch::check::Scope;
-use crate::scratch::{Launcher, check, disk, keyring};
+use crate::scratch::{Launcher, check, disk, keyring, tar_file};
 use crate::sites::{self, Server};
 use crate::sql;
 use crate::task::Task;
@@ -75,7 +75,7 @@ pub(crate) async fn take(task: &Task) -> Result<String> {
     task.progress.begin("Uploading", "compressing and encrypting the copy");
     let (bucket, progress, bytes) = (&task.clients.bucket, task.progress.clone(), manifest.bytes);
     let upload = bucket.upload_backup(&manifest.id, move |output| {
-        keyring::pack(Metered::new(output, progress, bytes), &copy.data, copy.keyring.as_ref())
+        tar_file::pack(Metered::new(output, progress, bytes), &copy.data, copy.keyring.as_ref())
     });
     manifest.data = upload.await?;
     // A later attempt may have deleted these parts as remains.

@@ -11,7 +11,7 @@ use super::replay;
 use crate::config::BackupSection;
 use crate::progress::{Metered, Progress};
 use crate::scratch::check::Scope;
-use crate::scratch::{Launcher, Scratch, check, disk, keyring};
+use crate::scratch::{Launcher, Scratch, check, disk, keyring, tar_file};
 use crate::sql;
 
 /// How to start the copy that [`rebuild`] leaves in `directory`.
@@ -39,7 +39,7 @@ pub(crate) async fn rebuild(
     progress.begin("Downloading", format!("downloading backup {}", backup.id));
     let (copy, meter, bytes) = (launcher.clone(), progress.clone(), backup.bytes);
     let download = bucket.download_backup(&backup.id, move |file| {
-        keyring::unpack(Metered::new(file, meter, bytes), &copy.data, copy.keyring.as_ref())
+        tar_file::unpack(Metered::new(file, meter, bytes), &copy.data, copy.keyring.as_ref())
     });
     let has_keyring = download.await.with_context(|| {
         format!(

@@ -4,6 +4,7 @@ pub(crate) mod check;
 pub(crate) mod disk;
 pub(crate) mod federated;
 pub(crate) mod keyring;
+pub(crate) mod tar_file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
