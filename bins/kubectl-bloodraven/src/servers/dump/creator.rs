@@ -6,6 +6,7 @@ use std::time::Instant;
 use anyhow::Result;
 use bloodraven_mysql::Administrator;
 use bloodraven_mysql_admin::query;
+use bloodraven_mysql_admin::table::Table;
 use bloodraven_mysql_admin::table::rows::SESSION_SETTINGS;
 use bloodraven_types::sql::tokens::{Token, tokens};
 use bloodraven_types::sql::{identifier, quoted, system_schemas};
@@ -24,6 +25,7 @@ const SETTINGS: &str = "foreign_key_checks = OFF, sql_require_primary_key = OFF,
 const AS_INVOKER: &str = "` SQL SECURITY INVOKER VIEW `";
 const AS_DEFINER: &str = "` SQL SECURITY DEFINER VIEW `";
 const TRIAL_PREFIX: &str = "_bloodraven_trial_";
+const TABLES_PER_DROP: usize = 100;
 /// The functions that MySQL 9.6 has moved into a component.
 const OPTIONAL_FUNCTIONS: [&str; 3] = ["md5", "sha", "sha1"];
 /// `ER_SP_DOES_NOT_EXIST`.
@@ -71,7 +73,7 @@ pub(super) async fn try_all(
         .enumerate()
         .map(|(index, name)| (creator.fold(name), format!("{TRIAL_PREFIX}{index}")));
     creator.stand_ins = stand_ins.collect();
-    drop_schemas(creator.head, &trials).await?;
+    drop_schemas(creator.head, &trials, start).await?;
     let tried = async {
         let place = identifier(&creator.place("mysql"));
         creator
@@ -85,27 +87,42 @@ pub(super) async fn try_all(
         anyhow::Ok(failures)
     };
     let failures = tried.await;
-    drop_schemas(creator.head, &trials).await?;
+    drop_schemas(creator.head, &trials, start).await?;
     for statement in &creator.undo {
         creator.head.query(statement).await?;
     }
     failures
 }
 
-/// Drops those of the application's schemas that meet a condition.
-pub(super) async fn drop_schemas(head: &mut Administrator, condition: &str) -> Result<()> {
+/// Drops those of the application's schemas that meet a condition. `DROP SCHEMA` reports no progress, so their tables go first.
+pub(super) async fn drop_schemas(head: &mut Administrator, condition: &str, start: Instant) -> Result<()> {
     let system = system_schemas();
     let list = format!(
         "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN {system} AND {condition}"
     );
-    for schema in query::values(head, &list).await? {
-        (head.query(&format!(
-            "ALTER SCHEMA {0} READ ONLY = 0; DROP SCHEMA {0}",
-            identifier(&schema)
-        )))
-        .await?;
+    let schemas = Vec::from_iter(query::values(head, &list).await?.iter().map(|name| identifier(name)));
+    for schema in &schemas {
+        head.query(&format!("ALTER SCHEMA {schema} READ ONLY = 0")).await?;
     }
-    Ok(())
+    let tables = format!(
+        "SELECT table_schema AS schema_name, table_name AS table_name FROM information_schema.tables \
+         WHERE table_type = 'BASE TABLE' AND table_schema IN ({list})"
+    );
+    let tables = query::rows(head, &tables).await?;
+    let tables: Vec<Table> = tables.iter().map(Table::from_row).collect::<Result<_>>()?;
+    let meter = Meter::new("dropping", counted(tables.len(), "table"), tables.len() as u64);
+    let drop_all = async {
+        for batch in tables.chunks(TABLES_PER_DROP) {
+            let names = Vec::from_iter(batch.iter().map(Table::quoted)).join(", ");
+            head.query(&format!("DROP TABLE IF EXISTS {names}")).await?;
+            meter.advance(batch.len() as u64);
+        }
+        for schema in &schemas {
+            head.query(&format!("DROP SCHEMA {schema}")).await?;
+        }
+        Ok(())
+    };
+    meter.show_during(start, drop_all).await
 }
 
 impl<'a> Creator<'a> {

@@ -95,7 +95,7 @@ impl Dump {
         start: Instant,
     ) -> anyhow::Result<()> {
         creator::set_up(head).await?;
-        creator::drop_schemas(head, "TRUE").await?;
+        creator::drop_schemas(head, "TRUE", start).await?;
         let mut creator = Creator::new(head, &self.definitions).await?;
         creator.create_schemas().await?;
         let (missing, failures): (Vec<&Object>, Vec<_>) =
