@@ -74,6 +74,15 @@ impl Stack {
         Ok(file)
     }
 
+    /// The `backup.work-dir` of the first archiver.
+    pub fn backup_work_dir(&self) -> PathBuf {
+        self.work_dir_of(&format!("{}-0", Component::Backup))
+    }
+
+    fn work_dir_of(&self, instance: &str) -> PathBuf {
+        self.dir.join(format!("{instance}.work"))
+    }
+
     pub(crate) async fn prepare_archive(&self, storage: &Storage) -> Result<Archive, StackError> {
         let (url, server) = match storage {
             Storage::Existing(archive) => return Ok(archive.clone()),
@@ -96,7 +105,7 @@ impl Stack {
             ("group", json!(self.key.name)),
             ("url", json!(archive.url)),
             ("key-file", json!(archive.key_file)),
-            ("work-dir", json!(self.dir.join(format!("{instance}.work")))),
+            ("work-dir", json!(self.work_dir_of(instance))),
             ("mysqld", json!(self.lab.mysqld_script())),
             ("donor-host", json!(donor.ip())),
             ("donor-port", json!(donor.port())),

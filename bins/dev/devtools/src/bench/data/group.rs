@@ -1,9 +1,11 @@
 //! Backs up, restores, compares and reclones a group of two sites.
 
 use std::cell::RefCell;
+use std::fs::DirEntry;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use bloodraven_lab::Wait;
 use bloodraven_stack::{Component, Stack, Storage};
 use bloodraven_types::Group;
 use bloodraven_types::backup::{OperationKind, OperationPhase, RestoreRequest};
@@ -36,10 +38,12 @@ impl Case<'_> {
         // A new archive begins with a base backup.
         stack.start(Component::Backup).await?;
         self.follow(&stack, "base backup", OperationKind::Backup).await?;
+        wait_for_removal(&stack, OperationKind::Backup).await?;
         stack.wait_until_archived().await?;
         stack.request_operation(OperationKind::Verification).await?;
         self.follow(&stack, "verification of the backup", OperationKind::Verification)
             .await?;
+        wait_for_removal(&stack, OperationKind::Verification).await?;
         let small = RestoreRequest {
             tables: self.orders.tables().last().map(|(name, _)| name).into_iter().collect(),
             ..RestoreRequest::default()
@@ -47,6 +51,7 @@ impl Case<'_> {
         stack.request_restore(OperationKind::TableRestore, small).await?;
         self.follow(&stack, "restore of a small table", OperationKind::TableRestore)
             .await?;
+        wait_for_removal(&stack, OperationKind::TableRestore).await?;
         stack.wait_until_archived().await?;
         stack.request_operation(OperationKind::Restore).await?;
         let restore = self.follow(&stack, "restore in place", OperationKind::Restore);
@@ -94,4 +99,25 @@ impl Case<'_> {
         self.record(path, started.elapsed(), peak_mebibytes(archiver));
         Ok(())
     }
+}
+
+/// An operation's files are removed after its result, which would add to the time of the next one.
+async fn wait_for_removal(stack: &Stack, kind: OperationKind) -> Result<()> {
+    let directory = stack.backup_work_dir().join(kind.label());
+    let wait = Wait::new(format!("the removal of {}", directory.display()), TIMEOUT);
+    while directory.exists() {
+        wait.retry().await?;
+    }
+    // A scratch server that is still exiting holds the space of its files.
+    for pid in stack.pids(Component::Backup) {
+        let has_children =
+            |task: DirEntry| std::fs::read(task.path().join("children")).is_ok_and(|pids| !pids.is_empty());
+        while std::fs::read_dir(format!("/proc/{pid}/task"))?
+            .flatten()
+            .any(has_children)
+        {
+            wait.retry().await?;
+        }
+    }
+    Ok(())
 }

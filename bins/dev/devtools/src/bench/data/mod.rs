@@ -51,21 +51,25 @@ struct Figure {
 /// A measurement in progress.
 struct Case<'a> {
     release: &'a Release,
-    orders: Orders,
+    orders: &'a mut Orders,
     paths: BTreeMap<&'static str, Figure>,
 }
 
 pub(crate) fn run(workspace: &Workspace, options: &Data) -> Result<()> {
     let _heartbeat = Heartbeat::begin("measuring the data paths");
     let includes = |part| options.only.is_empty() || options.only.contains(&part);
+    let sizes = options
+        .megabytes
+        .iter()
+        .filter(|_| options.only != [DataPart::DistantSeed]);
+    // Both releases get the same rows.
+    let mut data: Vec<Orders> = sizes
+        .map(|megabytes| plan_tables((*megabytes).into()))
+        .collect::<Result<_>>()?;
     compare(workspace, &options.comparison, |release| {
         let distant = includes(DataPart::DistantSeed).then(|| block_on(seed::measure_distant(release)));
         let distant_seed_seconds_per_table = distant.transpose()?;
-        let sizes = options
-            .megabytes
-            .iter()
-            .filter(|_| options.only != [DataPart::DistantSeed]);
-        let sizes = sizes.map(|megabytes| block_on(measure(release, (*megabytes).into(), includes)));
+        let sizes = (data.iter_mut()).map(|orders| block_on(measure(release, orders, includes)));
         Ok(Results {
             sizes: sizes.collect::<Result<_>>()?,
             distant_seed_seconds_per_table,
@@ -74,7 +78,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Data) -> Result<()> {
     .map(drop)
 }
 
-async fn measure(release: &Release, megabytes: u64, includes: impl Fn(DataPart) -> bool) -> Result<Size> {
+fn plan_tables(megabytes: u64) -> Result<Orders> {
     let (half, tables) = (megabytes * 500_000, megabytes / MEGABYTES_PER_TABLE);
     let (medium, small) = (tables / 10, tables - tables / 10 - 1);
     let sizes = [
@@ -82,13 +86,17 @@ async fn measure(release: &Release, megabytes: u64, includes: impl Fn(DataPart) 
         (medium, (half - small * SMALL_TABLE_BYTES) / medium),
         (small, SMALL_TABLE_BYTES),
     ];
+    Orders::new(
+        sizes
+            .into_iter()
+            .flat_map(|(count, bytes)| (0..count).map(move |_| bytes)),
+    )
+}
+
+async fn measure(release: &Release, orders: &mut Orders, includes: impl Fn(DataPart) -> bool) -> Result<Size> {
     let mut case = Case {
         release,
-        orders: Orders::new(
-            sizes
-                .into_iter()
-                .flat_map(|(count, bytes)| (0..count).map(move |_| bytes)),
-        )?,
+        orders,
         paths: BTreeMap::new(),
     };
     if includes(DataPart::Seed) {

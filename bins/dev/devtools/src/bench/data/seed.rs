@@ -18,17 +18,19 @@ impl Case<'_> {
     pub(super) async fn measure_seed(&mut self) -> Result<()> {
         let source = OutsideServer::up_with(peers::size_for_data).await?;
         self.orders.load(&source.lab).await?;
+        self.orders.remove_templates()?;
         let stack = source.start_standby(standby_options(self.release)).await?;
-        if !self.release.is_baseline {
-            let socket = &source.lab.sites().first().context("the source has no server")?.socket;
-            if let Some([saved, loaded]) = LogicalTool::Mydumper.measure(&stack, socket, &self.orders).await? {
-                self.record("mydumper and myloader", saved + loaded, None);
-            }
+        let node = source.lab.sites().first().context("the source has no server")?;
+        if !self.release.is_baseline
+            && let Some([saved, loaded]) = LogicalTool::Mydumper.measure(&stack, &node.socket, self.orders).await?
+        {
+            self.record("mydumper and myloader", saved + loaded, None);
         }
         let (time, peak) = run_verb(&stack, "seed").await?;
         self.record("seed", time, peak);
         self.orders.check(stack.lab().mysql(HOME).await?).await?;
-        Ok(stack.down().await?)
+        stack.down().await?;
+        self.orders.recover_templates(&source.lab, &node.site).await
     }
 }
 

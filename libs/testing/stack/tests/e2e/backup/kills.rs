@@ -110,7 +110,7 @@ async fn no_failover_waits_for_a_backup() -> TestResult {
     }
     assert!(is_cloning(&stack.read_group().await?));
     run(&stack, "backup orders --cancel").await?;
-    let work = stack.dir().join("bloodraven-backup-0.work/backup");
+    let work = stack.backup_work_dir().join("backup");
     eventually("the removal of the copy", SCENARIO_TIMEOUT, async || {
         Ok((!work.exists()).then_some(()))
     })
