@@ -33,7 +33,7 @@ pub(crate) fn pack(output: impl Write, data: &Path, keyring: Option<&ScratchKeyr
 /// Reverses [`pack`], and returns whether the backup has a keyring.
 pub(crate) fn unpack(input: impl Read, data: &Path, keyring: Option<&ScratchKeyring>) -> io::Result<bool> {
     let (sender, receiver) = sync_channel::<Piece>(QUEUED_PIECES);
-    // Writing takes as long as decrypting and decompressing the input.
+    // Writing takes as long as decrypting and decompressing the input, so it has its own thread.
     let writer = std::thread::spawn(|| (receiver.into_iter()).try_for_each(|(file, bytes)| (&*file).write_all(&bytes)));
     let read = read_entries(input, data, keyring, &sender);
     drop(sender);

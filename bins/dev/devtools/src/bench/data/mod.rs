@@ -62,7 +62,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Data) -> Result<()> {
         .megabytes
         .iter()
         .filter(|_| options.only != [DataPart::DistantSeed]);
-    // Both releases get the same rows.
+    // Generating the rows takes minutes, so the second release reuses any files that the first has left.
     let mut data: Vec<Orders> = sizes
         .map(|megabytes| plan_tables((*megabytes).into()))
         .collect::<Result<_>>()?;
